@@ -179,3 +179,22 @@ it("generic code passes its store on", () => {
   const liveIn = <Id>(store: Context.Key<Id, Store["Service"]>) => Tx.live(counterIn(store).get, { store })
   expectTypeOf(liveIn(Billing)).toEqualTypeOf<Stream.Stream<number, StoreError, Billing>>()
 })
+
+it("a handler's Scope is not its caller's", () => {
+  const handler = () => Effect.addFinalizer(() => Effect.void)
+  const value = Schema.Int
+  const [jobs, queue] = [DJobs.make("jobs", { value }), DQueue.make("queue", { value })]
+  const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([value]) })
+  const subscription = DTopic.make("topic", { value }).subscribe("mailer")
+  const all = Effect.all([
+    jobs.worker(handler),
+    jobs.process(handler),
+    jobs.batchWorker(() => Effect.as(handler(), []), { size: 1 }),
+    queue.worker(handler),
+    queue.process(handler),
+    space.worker([1], handler),
+    space.process([1], handler),
+    Effect.flatMap(subscription, ({ process }) => process(handler))
+  ])
+  expectTypeOf<Effect.Services<typeof all>>().toEqualTypeOf<Store>()
+})

@@ -11,7 +11,7 @@ import { HttpServer } from "effect/http/HttpServer"
 import { chromium, type Page as Tab } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { DCounter, DMap, Sessions, Store } from "@weft/domain"
+import { DCounter, DMap, DQueue, Sessions, Store } from "@weft/domain"
 import * as Dashboard from "@weft/server/Dashboard"
 import { permissions } from "@weft/server/Permissions"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -30,6 +30,7 @@ const markup = "<img src=x onerror=alert(1)>"
 
 const Login = Schema.Struct({ name: Schema.String, password: Schema.Redacted(Schema.String) })
 const logins = DMap.make("logins", { key: Schema.String, value: Login })
+const uploads = DQueue.make("uploads", { value: Schema.String, redeliverAfter: (n) => (n < 3 ? 0 : "1 day") })
 
 /** The service and its dashboard each have their own connection to the same file. */
 const start = async () => {
@@ -116,6 +117,16 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pe
       await see("No dead jobs.")
     })
     expect(await service.runPromise(mails.counts)).toMatchObject({ dead: 0, waiting: sizes.deadMails })
+    await task("ends the backoff of an item that keeps failing", async () => {
+      const fail = Effect.flip(uploads.process(() => Effect.fail("503")))
+      await service.runPromise(Effect.andThen(uploads.offer("scan.pdf"), Effect.replicateEffect(fail, 3)))
+      await follow("uploads: ")
+      await see("scan.pdf")
+      await press("Retry all")
+      await press("Yes")
+      await see("Nothing here.")
+    })
+    expect(await service.runPromise(uploads.takeN(1))).toEqual(["scan.pdf"])
     await task("pauses a queue", async () => {
       await follow("mails")
       await press("Pause")

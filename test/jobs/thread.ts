@@ -5,7 +5,7 @@
 import { appendFileSync } from "node:fs"
 import { isMainThread, threadId } from "node:worker_threads"
 import * as NodeWorkerRunner from "@effect/platform-node/NodeWorkerRunner"
-import { Effect, Option, Schema } from "effect"
+import { Effect, Option, References, Schema, type Scope } from "effect"
 import { DJobs, JobThreads, type StoreError } from "@weft/domain"
 
 export class TooLarge extends Schema.TaggedError<TooLarge>()("TooLarge", { bytes: Schema.BigInt }) {}
@@ -15,6 +15,7 @@ const Order = Schema.TaggedUnion({
   Compute: {},
   Wait: { farewellFile: Schema.String },
   PutOff: {},
+  Acquire: {},
   Fail: {},
   Throw: {},
   Crash: {},
@@ -38,7 +39,7 @@ function renderTemplate(): never {
 
 const handle = Effect.fnUntraced(function* (order: typeof Order.Type, run: JobThreads.ThreadRun<never, bigint>) {
   yield* run.progress(`attempt ${run.attempts} of ${run.id}, ${run.idempotencyKey}`)
-  const work: Effect.Effect<bigint | void, TooLarge | DJobs.LeaseLost | StoreError> = Order.match(order, {
+  const work: Effect.Effect<bigint | void, TooLarge | DJobs.LeaseLost | StoreError, Scope.Scope> = Order.match(order, {
     Double: ({ amount }) => Effect.succeed(2n * amount),
     Compute: () => Effect.sync(computeForever),
     Wait: ({ farewellFile }) =>
@@ -54,6 +55,10 @@ const handle = Effect.fnUntraced(function* (order: typeof Order.Type, run: JobTh
         yield* run.saveCheckpoint(7n)
         return yield* run.postpone("1 day")
       }),
+    Acquire: () =>
+      Effect.addFinalizer(() =>
+        Effect.flatMap(References.CurrentLogAnnotations, (all) => Effect.orDie(run.progress(JSON.stringify(all))))
+      ),
     Fail: () => Effect.fail(new TooLarge({ bytes: 2n ** 70n })),
     Throw: () => Effect.sync(renderTemplate),
     Crash: () => Effect.callback<void>(() => void setImmediate(renderTemplate)),

@@ -234,6 +234,7 @@ export const collectionRows: ReadonlyArray<Row> = [
       clear: (h) => h.clear,
       delayed: (h) => h.delayed(),
       deadLetters: (h) => h.deadLetters(),
+      retryDelayed: (h) => h.retryDelayed(),
       retryDeadLetters: (h) => h.retryDeadLetters(),
       removeDeadLetters: (h) => h.removeDeadLetters()
     },

@@ -183,6 +183,7 @@ export const coordinationRows: ReadonlyArray<Row> = [
       copyCollect: (h) => h.copyCollect(all, target),
       interests: (h) => h.interests,
       deadLetters: (h) => h.deadLetters(),
+      retryDelayed: (h) => h.retryDelayed(),
       retryDeadLetters: (h) => h.retryDeadLetters(),
       removeDeadLetters: (h) => h.removeDeadLetters()
     },

@@ -2,7 +2,19 @@
  * The harness of the lease tests (`table.ts`): a store, a server and workers in simulated time. Each worker has its own
  * host, which can pause or die.
  */
-import { Cause, type Duration, Effect, Exit, Fiber, Layer, Logger, Redacted, Schema, type Scope } from "effect"
+import {
+  Cause,
+  type Duration,
+  Effect,
+  Exit,
+  Fiber,
+  Layer,
+  Logger,
+  Redacted,
+  References,
+  Schema,
+  type Scope
+} from "effect"
 import { DCounter, Sessions, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -100,6 +112,8 @@ export class Site {
   readonly logs: Array<string> = []
   /** The cause of each line of `logs`, with its stacks. */
   readonly causes: Array<string> = []
+  readonly levels: Array<string> = []
+  readonly annotations: Array<unknown> = []
   readonly kind: Kind
   /** The local handle of the server's release. */
   readonly work: any
@@ -199,7 +213,9 @@ export class Site {
       this.network.destroy()
       return observed
     })
-    const logger = Logger.make(({ cause, message }) => {
+    const logger = Logger.make(({ cause, fiber, logLevel, message }) => {
+      this.levels.push(logLevel)
+      this.annotations.push(fiber.getRef(References.CurrentLogAnnotations))
       this.logs.push(String(message))
       this.causes.push(Cause.pretty(cause))
     })

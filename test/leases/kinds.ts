@@ -35,7 +35,7 @@ export interface Kind {
   readonly make: (definition: Definition) => any
   readonly put: (h: any, value: string, timeToLive?: Duration.Input) => Step
   /** Each way to handle one piece of work. A job queue has no `takeLeased`. Neither way calls `done`. */
-  readonly ways: Partial<Record<"process" | "takeLeased", (h: any, handler: Handler) => Step>>
+  readonly ways: Partial<Record<"process" | "takeLeased", (h: any, handler: Handler, options?: unknown) => Step>>
   /** Handles work until it is interrupted. */
   readonly worker: (h: any, handler: Handler, options?: object) => Step
   /** Removes all work. */
@@ -67,7 +67,7 @@ export const items: Kind = {
   make: ({ migratesFrom, ...options }) => DQueue.make(name, { ...options, migrations: migrationsFrom(migratesFrom) }),
   put: (h, value, timeToLive) => h.offer(value, { timeToLive }),
   ways: {
-    process: (h, handler) => h.process((_: string, item: unknown) => handler(ofItem(item))),
+    process: (h, handler, options) => h.process((_: string, item: unknown) => handler(ofItem(item)), options),
     takeLeased: (h, handler) => Effect.scoped(Effect.flatMap(h.takeLeased, (item) => handler(ofItem(item))))
   },
   worker: (h, handler, options) => h.worker((_: string, item: unknown) => handler(ofItem(item)), options),
@@ -87,7 +87,8 @@ export const tuples: Kind = {
     }),
   put: (h, value, timeToLive) => h.out([value], { timeToLive }),
   ways: {
-    process: (h, handler) => h.process([any], (tuple: [string], leased: unknown) => handler(ofTuple(tuple, leased))),
+    process: (h, handler, options) =>
+      h.process([any], (tuple: [string], leased: unknown) => handler(ofTuple(tuple, leased)), options),
     takeLeased: (h, handler) =>
       Effect.scoped(Effect.flatMap(h.takeLeased([any]), (leased: any) => handler(ofTuple(leased.tuple, leased))))
   },

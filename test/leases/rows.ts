@@ -1,5 +1,7 @@
-/** What the rows of `table.ts` and `workers.ts` are made of. */
+/** What the rows of `table.ts`, `workers.ts` and `handlers.ts` are made of. */
 import { Effect, type Scope } from "effect"
+import { Store } from "@weft/domain"
+import { endSession, InspectProcesses } from "@weft/domain/internal"
 import type { Step } from "../outages/table.ts"
 import type { Column, Options, Site } from "./Site.ts"
 
@@ -29,6 +31,12 @@ export const needsStore: Difference = {
   because: "its tuples are in no store, and live and die with their one process",
   gives: "does not apply"
 }
+
+/** Ends the sessions in the store. Their processes notice that only at their next heartbeat. */
+export const endSessions = Effect.flatMap(
+  InspectProcesses.sessions,
+  Effect.forEach(({ session }) => endSession(Store, session))
+)
 
 export const deadLetters = (site: Site) => site.run(site.kind.deadLetters(site.work))
 

@@ -5,12 +5,20 @@
  */
 import { Effect, Schema, Stream } from "effect"
 import { Archive, Backup, Catalog, Migrations, Store } from "@weft/domain"
-import { endSession, InspectProcesses } from "@weft/domain/internal"
 import { statusOf } from "../../packages/server/src/admin/status.ts"
 import { administrator } from "../../packages/server/src/admin/Viewer.ts"
 import type { Step } from "../outages/table.ts"
 import type { Handler } from "./kinds.ts"
-import { deadLetters, type Difference, needsStore, note, type Observed, type Play, type Row } from "./rows.ts"
+import {
+  deadLetters,
+  type Difference,
+  endSessions,
+  needsStore,
+  note,
+  type Observed,
+  type Play,
+  type Row
+} from "./rows.ts"
 import { describe, outcomeOf, paid, type Site, values, type Worker } from "./Site.ts"
 
 const outcomeOfStep = (step: Step) => Effect.map(Effect.exit(step), outcomeOf)
@@ -18,12 +26,6 @@ const handled = () => Effect.succeed("handled")
 const fail = () => Effect.fail("503")
 const forever = (step: Step) => Effect.forever(Effect.exit(step))
 const gapsOf = (times: ReadonlyArray<number>) => times.slice(1).map((time, i) => Math.round(time - times[i]!))
-
-/** Ends the sessions in the store. Their processes notice that only at their next heartbeat. */
-const endSessions = Effect.flatMap(
-  InspectProcesses.sessions,
-  Effect.forEach(({ session }) => endSession(Store, session))
-)
 
 const problems = (site: Site) => {
   const noneLost = Effect.succeed({ queues: new Set<string>(), isDecided: true })

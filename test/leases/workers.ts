@@ -15,6 +15,8 @@ const linesOf = (site: Site) => site.logs.map((line) => line.replace(/^(Queue|Sp
 
 const stopped = "a worker stopped with an error, and takes no more work. Start it again."
 
+const cutOff = expect.stringMatching(/^\w+ \S+ had not ended when a stop's `grace` of \d+ ms was over/)
+
 /** Matches the line for the first failure of a piece of work. Jobs have attempts, and the others have deliveries. */
 const failedWith = (error: string) =>
   expect.stringMatching(new RegExp(`^(attempt 1 of job|delivery 1 of (item|tuple)) \\S+ failed\\. ${error}`))
@@ -96,9 +98,9 @@ export const workers: Record<string, Row> = {
         Effect.andThen(Effect.sleep(value === "a" ? 9_000 : 60_000), note(finished, value, Effect.void))
       yield* Effect.delay(startWorker(site, handler, { concurrency: 2 }).stop, 200)
       const seconds = Math.floor(site.seconds)
-      return { finished, seconds, next: [yield* site.next(), yield* site.next()], log: site.logs }
+      return { finished, seconds, next: [yield* site.next(), yield* site.next()], log: linesOf(site) }
     },
-    expected: { finished: ["a"], seconds: 10, next: ["b 1", "c 1"], log: [] }
+    expected: { finished: ["a"], seconds: 10, next: ["b 1", "c 1"], log: [cutOff] }
   },
 
   "a worker that can't stop names the work that it waits for": {
@@ -108,7 +110,12 @@ export const workers: Record<string, Row> = {
       yield* Effect.delay(worker.stop, 200)
       return { log: linesOf(site) }
     },
-    expected: { log: [expect.stringMatching(/waited 15 s for the handlers of "[^"]+"\. They were interrupted/)] }
+    expected: {
+      log: [
+        cutOff,
+        expect.stringMatching(/waited 15 s for the handlers of (item|tuple|job) \S+\. They were interrupted/)
+      ]
+    }
   },
 
   "a worker refuses invalid options, and logs that": {

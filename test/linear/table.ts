@@ -207,6 +207,7 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
       constant: { offer: (h) => h.offer(7), offerIfRoom: (h) => h.offerIfRoom(7) },
       linear: { offerAll: (h, { own }) => h.offerAll(own) }
     })
+  const backingOff = DQueue.make("queue", { value, redeliverAfter: "1 hour" })
   const fail = Effect.ignore(queue.process(() => Effect.fail("no")))
   return [
     ...offers("DQueue", queue),
@@ -255,6 +256,15 @@ const queueRows = (value: Value, variant: string): ReadonlyArray<Row> => {
     )("DQueue", {
       linear: { delayed: (h, { n }) => h.delayed({ limit: n }) }
     }),
+    ...rowsOf(
+      backingOff,
+      (h, all) =>
+        Effect.andThen(
+          h.offerAll(all),
+          each(all, () => Effect.scoped(h.takeLeased))
+        ),
+      variant
+    )("DQueue", { linear: { retryDelayed: (h) => h.retryDelayed() } }),
     ...rowsOf(
       queue,
       (h, all) =>
@@ -479,6 +489,12 @@ const tupleRows = [
         )
     }
   }),
+  ...rowsOf(StoreTupleSpace.make("space", { ...definition, redeliverAfter: "1 hour" }), (h, all) =>
+    Effect.andThen(
+      inOneCommit(all, (n) => h.out(["n", n])),
+      each(all, () => Effect.scoped(h.takeLeased(anyNumber)))
+    )
+  )("TupleSpace", { linear: { retryDelayed: (h) => h.retryDelayed() } }),
   ...rowsOf(space, (h, all) =>
     Effect.andThen(
       fillSpace(h, all),

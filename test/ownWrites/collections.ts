@@ -191,6 +191,7 @@ const queueCalls: Calls<DQueue.DQueue<number>> = {
   clear: (h) => h.clear,
   delayed: (h, r) => h.delayed(someOf(r, { limit: 1 })),
   deadLetters: (h) => h.deadLetters(),
+  retryDelayed: (h) => h.retryDelayed(),
   retryDeadLetters: (h, r) => h.retryDeadLetters(r.between(1, 2)),
   removeDeadLetters: (h, r) => h.removeDeadLetters(r.between(1, 2)),
   take: (h) => h.take,

@@ -206,6 +206,7 @@ const tuples = subject<{ readonly space: Space; readonly other: Space; leased?: 
       copyCollect: (h, r) => h.space.copyCollect(template(r), h.other),
       interests: (h) => h.space.interests,
       deadLetters: (h) => h.space.deadLetters(),
+      retryDelayed: (h) => h.space.retryDelayed(),
       retryDeadLetters: (h, r) => h.space.retryDeadLetters(r.between(1, 2)),
       removeDeadLetters: (h, r) => h.space.removeDeadLetters(r.between(1, 2))
     },

@@ -42,7 +42,7 @@ const typed: Rows = {
   queue: {
     read: "offerReady offerAllReady takeBetweenReady peek values size isEmpty isFull delayed deadLetters changes",
     write: `offer offerIfRoom offerAll takeBetween pollUpTo clear retryDeadLetters removeDeadLetters lease end
-      park acknowledge requeue`
+      park acknowledge requeue retryDelayed`
   },
   ref: { read: "get getVersioned changes", write: "set getAndSet compareAndSet replace reset" },
   counter: { read: "get changes", write: "add addAndGet set reset" },
@@ -62,7 +62,8 @@ const typed: Rows = {
   doc: { read: "get changes", write: "set getAndSet replace" },
   space: {
     read: "read notify readIfPresent readAll count interests deadLetters",
-    write: "out take lease receive end acknowledge requeue collect copyCollect retryDeadLetters removeDeadLetters"
+    write: `out take lease receive end acknowledge requeue collect copyCollect retryDeadLetters removeDeadLetters
+      retryDelayed`
   },
   query: { function: "call compare" },
   function: { function: "call callWithKey compare" },
@@ -93,7 +94,7 @@ const dashboard: Rows = {
   Admin: {
     nothing: "status stats collections locks clients",
     read: "jobs job schedules executions execution searchEntries rows entry subscriptions",
-    write: "changeJobs changeJob changeQueue changeExecution resumeFailed change edit",
+    write: "changeJobs changeJob changeQueue changeExecution resumeFailed change retryDelayed edit",
     administrator: "hotKeys endSession history overview"
   }
 }

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
-import { count, duration } from "./format.ts"
+import { count, duration, some } from "./format.ts"
 import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
@@ -133,6 +133,19 @@ const actionsOf = (collection: string, { actions, name: section }: Section): Rea
   return actions.length === 0 ? [] : [{ title: "", class: "number actions", cell: buttons }]
 }
 
+const RetryDelayed = ({ collection }: { readonly collection: string }) => (
+  <div class="toolbar">
+    <Action
+      class="primary"
+      confirm="End all backoffs now? What was offered with a delay keeps its time."
+      run={(admin) => admin["Admin.retryDelayed"]({ collection })}
+      done={(n) => `Ended ${some(n, "backoff")}.`}
+    >
+      Retry all
+    </Action>
+  </div>
+)
+
 interface ContentsProps {
   readonly collection: string
   readonly section: Section
@@ -148,6 +161,7 @@ const Contents = ({ collection, here, section }: ContentsProps) => {
       {({ next, rows, warning }) => (
         <>
           <Alert tone="warn">{warning}</Alert>
+          {section.mayRetryDelayed === true && rows.length > 0 && <RetryDelayed collection={collection} />}
           <Table
             rows={rows}
             columns={[...columnsOf(rows), ...actionsOf(collection, section)]}

@@ -12,6 +12,7 @@ import { constVoid, identity } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import { inMillis } from "@weft/domain/unstable"
 import {
@@ -42,7 +43,9 @@ import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.
 import { LocalBackoffs } from "./internal/LocalBackoffs.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import {
+  asHandler,
   callSite,
+  deliveryAnnotations,
   leaseEndedError,
   checkDeclaration,
   closedWithoutDone,
@@ -55,7 +58,6 @@ import {
   warnWithoutDone,
   runItemWorker,
   withGraceOf,
-  withoutPromise,
   type WorkerOptions,
   writeOptionNames
 } from "@weft/domain/internal/client"
@@ -208,11 +210,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         take: (restore) => restore(lease),
         end: ({ end }, exit) => end(exit, true)
       },
-      ({ leased }) => withoutPromise("handler", handler(leased.tuple, leased)),
+      (held) => asHandler(handler(held.leased.tuple, held.leased), deliveryAnnotations(name, held)),
       {
         options,
         definition: HandlerDefinition.ofHandler(name, handler, callSite(), "space"),
-        describe: ({ entry: { history, stamp } }) => ({ label: `tuple ${stamp}`, deliveries: history.deliveries + 1 })
+        describe: (held) => held
       }
     )
     return Effect.andThen(refuseWorkerInTransaction, worker)
@@ -222,13 +224,21 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     template: P,
     handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>>) => Effect.Effect<B, E, R>,
     options?: GraceOptions
-  ): Effect.Effect<B, E | StoreError, R> =>
+  ): Effect.Effect<B, E | StoreError, Exclude<R, Scope.Scope>> =>
     withGraceOf(options, (graceMillis) =>
       Effect.uninterruptibleMask((restore) =>
-        Effect.flatMap(restore(this.lease(template)), ({ end, leased }) =>
-          Effect.gen(function* () {
-            const run = Effect.suspend(() => withoutPromise("handler", handler(leased.tuple, leased)))
-            const exit = yield* exitWithinGrace(run, graceMillis, restore)
+        Effect.flatMap(restore(this.lease(template)), (held) =>
+          Effect.gen({ self: this }, function* () {
+            const { end, label, leased } = held
+            const run = Effect.suspend(() =>
+              asHandler(handler(leased.tuple, leased), deliveryAnnotations(this.name, held))
+            )
+            const exit = yield* exitWithinGrace(
+              run,
+              graceMillis,
+              restore,
+              () => `Space ${JSON.stringify(this.name)}: ${label}`
+            )
             yield* end(yield* failIfInterruptedByItself(neverLost, exit, restore), graceMillis !== undefined)
             return yield* exit
           })
@@ -265,14 +275,20 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const done = outsideTransaction(() =>
         isOver ? Effect.fail(leaseEndedError(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
       )
-      return {
-        ...neverLost,
-        entry,
-        end,
-        leased: { tuple: tupleOf<T, P>(entry), deliveries: entry.history.deliveries + 1, done }
-      }
+      const deliveries = entry.history.deliveries + 1
+      const leased = { tuple: tupleOf<T, P>(entry), deliveries, done }
+      return { ...neverLost, label: `tuple ${entry.stamp}`, deliveries, end, leased }
     })
   }
+
+  readonly retryDelayed = (): Effect.Effect<number, StoreError> =>
+    outsideTransaction(() =>
+      Effect.map(this.now(), (now) => {
+        const count = this.backoffs.size
+        this.requeueDue(now, Infinity)
+        return count
+      })
+    )
 
   readonly notify = <const P>(template: P): Stream.Stream<Notice<Match<T, P>>, StoreError> =>
     Stream.unwrap(
@@ -340,10 +356,10 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     return Effect.tapDefect(ended, () => Effect.sync(() => this.undoTake(entry)))
   }
 
-  /** Requeues the tuples whose backoff is over. */
-  private requeueDue(now: number): void {
+  /** Requeues the tuples whose backoff is over by `dueMillis`. */
+  private requeueDue(now: number, dueMillis = now): void {
     // An expired tuple does not go back, because a waiting taker would get it.
-    for (const entry of this.backoffs.takeDue(now)) if (entry.expiresAtMillis > now) this.table.requeue(entry)
+    for (const entry of this.backoffs.takeDue(dueMillis)) if (entry.expiresAtMillis > now) this.table.requeue(entry)
     this.setTimer()
     this.resumeWaiters()
   }

@@ -219,7 +219,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   readonly count: <const P extends Template<T, Ps>>(template: P) => Effect.Effect<number, StoreError, R>
   /**
    * Handles matches until you interrupt it, each as `process` does. If a handler fails, the worker logs that and
-   * continues. It waits through outages. When it stops, running handlers may finish within `grace`.
+   * continues. It waits through outages. When it stops, running handlers may finish within `grace`. Each call of
+   * `handler` has its own Scope, which closes before the tuple is acknowledged or requeued.
    *
    * - Errors: `InvalidInput` for an invalid template, `concurrency` or `grace`. A permanent error of a take, such as
    *   `Denied` or `SchemaMismatch`, which it also logs.
@@ -248,7 +249,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
     template: P,
     handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>> & L) => Effect.Effect<B, E, R2> & NoPromise<B>,
     options?: WorkerOptions
-  ) => Effect.Effect<never, StoreError, R | R2>
+  ) => Effect.Effect<never, StoreError, R | Exclude<R2, Scope.Scope>>
   /**
    * Takes the oldest match under a lease, waiting for one, and runs `handler` with it. If the handler succeeds, the tuple
    * is removed permanently. If it fails or its process dies, the tuple returns after `redeliverAfter`, or becomes a dead
@@ -287,7 +288,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
       /** How long the handler may continue after you interrupt this call. Default: 0. */
       readonly grace?: Duration.Input | undefined
     }
-  ) => Effect.Effect<B, E | StoreError, R | R2>
+  ) => Effect.Effect<B, E | StoreError, R | Exclude<R2, Scope.Scope>>
   /**
    * Takes the oldest match under a lease, until the scope closes. If the scope closes without `done`, that is a failed
    * delivery, even if the scope succeeds. An interruption counts as in `process`. Prefer `worker` or `process`, because
@@ -341,6 +342,16 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * - Cost: reads the ticket of each waiting taker.
    */
   readonly interests: Effect.Effect<ReadonlyArray<Interest>, StoreError, R>
+  /**
+   * Ends the backoffs of all tuples that wait for a redelivery, and returns their number. They go back to their old
+   * positions, and keep their counts of deliveries. A tuple that fails during this call keeps its new backoff. Outside a
+   * transaction, it commits up to 256 tuples at a time.
+   *
+   * - Errors: only those of the store. Earlier commits stay, so call it again.
+   * - Conflicts: writers of the delayed tuples of one commit.
+   * - Cost: 1 range per commit. For each tuple 1 read, 3 writes, and 1 per index.
+   */
+  readonly retryDelayed: () => Effect.Effect<number, StoreError, R>
   /**
    * Returns up to `limit` (default: 256) dead letters, oldest first, each with its last error. These tuples failed
    * `maxDeliveries` times. For the next page, pass the last stamp as `after`.

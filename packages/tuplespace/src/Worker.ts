@@ -12,6 +12,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
 import type { NoPromise } from "@weft/domain/Tx"
 import { checkOptions } from "@weft/domain/internal/client"
 
@@ -67,7 +68,7 @@ export type InputOf<W> = W extends Worker<string, infer In, any, any> ? In : nev
 /** Extracts a worker's declared errors. */
 export type ErrorOf<W> = W extends Worker<string, any, infer E, any> ? E : never
 /** Extracts the services that a worker requires. */
-export type ServicesOf<W> = W extends Worker<string, any, any, infer R> ? R : never
+export type ServicesOf<W> = W extends Worker<string, any, any, infer R> ? Exclude<R, Scope.Scope> : never
 
 /**
  * Defines a worker. `errors` lists the classes of all errors of `run`. They are sent by their Schemas, so the error of

@@ -4,6 +4,7 @@
  */
 import { Effect, Option, Record, Schema } from "effect"
 import { Coordination, DMap, Lock, Store, Tx } from "@weft/domain"
+import { Recovery } from "../../../packages/domain/src/data/leases/Recovery.ts"
 import { runAction } from "../../../packages/domain/src/data/sessions/cleanup.ts"
 import { type Fence, Fences } from "../../../packages/domain/src/stm/fences/LockFences.ts"
 import * as Operation from "../../../packages/domain/src/stm/operations/Operation.ts"
@@ -52,7 +53,7 @@ const guards = {
 const revoke = ({ actionKey }: Fence): Work =>
   Operation.make(Store, "revoke", (tx) => {
     const action = tx.get(actionKey)
-    if (action !== undefined) runAction(tx, actionKey, action, Infinity)
+    if (action !== undefined) runAction(tx, actionKey, action, { max: Infinity, suspects: 1, recovery: new Recovery() })
   }).pipe(Effect.provideService(Fences, []), Tx.outside)
 
 const ofLostLocks = 4

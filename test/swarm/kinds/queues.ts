@@ -297,6 +297,12 @@ const undeliveredRows = {
     (m) => valuesOf(find(m, "delayed")).sort(),
     { runsOnly: "alone" }
   ),
+  // Each backoff of the setup is over, and the items that their producers have delayed keep their times.
+  "DQueue.retryDelayed": write(
+    [],
+    (h) => h.retryDelayed(),
+    () => 0
+  ),
   "DQueue.deadLetters": read(
     [],
     (h) => Effect.map(h.deadLetters(), (letters) => letters.map(({ value }) => value)),

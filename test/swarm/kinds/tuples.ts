@@ -47,7 +47,7 @@ type Side = "left" | "right"
 type Stored = Array<{ readonly tuple: Tuple; readonly expiry: Expiry | undefined }>
 
 /** A removed tuple leaves `null`, so that a requeue finds its place. */
-type Spaces = Record<Side | "dead", Array<Stored[number] | null>>
+type Spaces = Record<Side | "dead" | "delayed", Array<Stored[number] | null>>
 
 const { read, write } = rowsFor<Record<Side, Space>, Spaces>()
 
@@ -88,7 +88,7 @@ export const spaces = kind<Record<Side, Space>, Spaces>({
     left: declareSpace(declaration, 2),
     right: declareSpace({ ...declaration, name: `${declaration.name}Right` }, 2, dayMillis)
   }),
-  empty: { left: [], right: [], dead: [] },
+  empty: { left: [], right: [], dead: [], delayed: [] },
   staples: ["TupleSpace.out", "TupleSpace.takeIfPresent"],
   isPermanent: true,
   rows: {
@@ -117,7 +117,13 @@ export const spaces = kind<Record<Side, Space>, Spaces>({
         Effect.all([failAll(h.right, [hidden]), failAll(h.left, due), Effect.sleep(10 * backoffMillis)], {
           discard: true
         }),
-      ({ data }, due) => void data.left.push(...due.map((tuple) => ({ tuple, expiry: undefined }))),
+      ({ data }, due, hidden) => {
+        data.left.push(...due.map((tuple) => ({ tuple, expiry: undefined })))
+        // The delayed tuple keeps a place with the same index in `right`.
+        while (data.delayed.length < data.right.length) data.delayed.push(null)
+        data.delayed.push({ tuple: hidden, expiry: undefined })
+        data.right.push(null)
+      },
       { runsOnly: "inSetup" }
     ),
     "TupleSpace.read": read(
@@ -182,6 +188,14 @@ export const spaces = kind<Record<Side, Space>, Spaces>({
         const letters = find(m, "dead", [null, null], count)
         for (const letter of letters) m.data.left[m.data.dead.indexOf(letter)] = letter
         return take(m, "dead", [null, null], count).length
+      }
+    ),
+    "TupleSpace.retryDelayed": write(
+      [],
+      (h) => h.right.retryDelayed(),
+      (m) => {
+        for (const each of find(m, "delayed", [null, null])) m.data.right[m.data.delayed.indexOf(each)] = each
+        return take(m, "delayed", [null, null]).length
       }
     ),
     "TupleSpace.removeDeadLetters": write(

@@ -250,7 +250,11 @@ const take = (
       )
       const running = yield* Effect.forkDetach(Effect.onError(next, (cause) => Deferred.failCause(taken, cause)))
       const found = yield* Effect.onInterrupt(restore(Deferred.await(taken)), () => Fiber.interrupt(running))
-      if (isItem) yield* deferInterruption(graceMillis)
+      if (isItem)
+        yield* deferInterruption(
+          graceMillis,
+          `Job queue ${JSON.stringify(queue.name)}: job ${JSON.stringify(found.id)}`
+        )
       yield* Effect.addFinalizer((exit) =>
         Effect.gen(function* () {
           if (Exit.isSuccess(exit)) yield* Deferred.succeed(ended, "done")

@@ -14,6 +14,7 @@ import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../stm/context/onlyOutside.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
+import type { SharingOptions } from "../work/jobs/worker/runWorker.ts"
 import { type Directory, type Identity, isRemoved, noSuchTenant } from "./Directory.ts"
 import * as marker from "./marker.ts"
 import { withTenantLimits } from "./tenantLimits.ts"
@@ -108,7 +109,8 @@ export class TenantStores<E, R, D> {
   get finishRemovals(): Effect.Effect<never, StoreError, R | D> {
     const finish = (name: string) =>
       Effect.flatMap(this.directory.entryOf(name), (entry) => (isRemoved(entry) ? this.remove(name) : Effect.void))
-    return this.directory.removals.worker(finish, { grace: 0 })
+    const options: SharingOptions = { grace: 0, stopsQuietly: true }
+    return this.directory.removals.worker(finish, options)
   }
 
   private reserve(name: string) {

@@ -37,6 +37,8 @@ export interface Section {
   readonly rows: (query: Query) => Read<Rows>
   readonly retry?: ((id: string) => Read<boolean>) | undefined
   readonly remove?: ((id: string) => Read<boolean>) | undefined
+  /** Ends the backoffs of all rows, and returns their number. */
+  readonly retryDelayed?: Read<number> | undefined
 }
 
 const limit = pageRows
@@ -177,7 +179,8 @@ const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): Re
   return [
     {
       name: "delayed",
-      rows: () => Effect.map(work.delayed(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields))))
+      rows: () => Effect.map(work.delayed(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields)))),
+      retryDelayed: handle.retryDelayed()
     },
     {
       name: "leased",
@@ -206,7 +209,8 @@ const maxCountedTuples = 1_000
 export const summarizeSpace = (name: string, actions: Summary["actions"], isEmpty: boolean): Read<Array<Summary>> =>
   Effect.map(isEmpty ? Effect.succeed({ count: 0 }) : SpaceStatus.countAvailable(name, maxCountedTuples), (counted) => [
     { name: "available", ...counted, actions: [] },
-    ...["delayed", "leased", "dead", "takers"].map((name) => ({ name, actions: name === "dead" ? actions : [] }))
+    { name: "delayed", actions: [], mayRetryDelayed: actions.includes("retry") },
+    ...["leased", "dead", "takers"].map((name) => ({ name, actions: name === "dead" ? actions : [] }))
   ])
 
 /** Converts one field of a template to JSON. */

@@ -152,6 +152,20 @@ const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onl
     )
 })
 
+const sectionChanges = (shared: Shared, viewer: Read<Viewer>) => ({
+  "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section }: Payload<"Admin.change">) {
+    const change = (yield* sectionOf(shared, yield* viewer, { collection, section }, "write"))[action]
+    return yield* (
+      change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
+    )
+  }),
+  "Admin.retryDelayed": Effect.fnUntraced(function* ({ collection }: Payload<"Admin.retryDelayed">) {
+    // Only queues and tuple spaces have this section.
+    const { retryDelayed } = yield* sectionOf(shared, yield* viewer, { collection, section: "delayed" }, "write")
+    return yield* retryDelayed!
+  })
+})
+
 interface Settings {
   readonly isReadOnly: boolean
   readonly hasLogin: boolean
@@ -207,12 +221,7 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
       ),
     "Admin.searchEntries": ({ collection, cursor, reveal, text }) =>
       Effect.flatMap(map(collection), (found) => searchStepOf(found, text, cursor)).pipe(revealIf(reveal)),
-    "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section }) {
-      const change = (yield* sectionOf(shared, yield* viewer, { collection, section }, "write"))[action]
-      return yield* (
-        change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
-      )
-    }),
+    ...sectionChanges(shared, viewer),
     "Admin.entry": Effect.fnUntraced(function* ({ collection, id, reveal }) {
       const entry = yield* Effect.flatMap(map(collection), (found) => entryOf(found, id)).pipe(revealIf(reveal))
       return entry === null || mayWrite(yield* viewer, collection)

@@ -7,10 +7,12 @@ import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import type { Key } from "@weft/domain/core/keys/Key"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { Description, InspectItems, InspectProcesses } from "@weft/domain/internal"
 import { getSpace } from "@weft/domain/internal/Catalog"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { Collection } from "@weft/domain/unstable"
 import { forClients } from "@weft/tuplespace/internal"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
@@ -30,17 +32,29 @@ export type InFlight = DeadLetter<unknown> & { readonly key: Key }
 type Tuples = Schema.Codec<ReadonlyArray<unknown>, unknown>
 
 export interface Work extends Pick<Catalog.Entry, "toJson"> {
-  readonly handle: Pick<TupleSpace<any, {}, Store>, "deadLetters" | "retryDeadLetters" | "removeDeadLetters">
+  readonly handle: Pick<
+    TupleSpace<any, {}, Store>,
+    "deadLetters" | "retryDeadLetters" | "removeDeadLetters" | "retryDelayed"
+  >
   /** The first items or tuples in flight, or the next ones `after` a key. Each has the key of its cell. */
   readonly inFlight: (limit: number, after?: Key) => Read<ReadonlyArray<InFlight>>
-  /** The first items or tuples that wait for their next delivery, earliest first. */
-  readonly delayed: (limit: number) => Read<ReadonlyArray<Listed>>
+  /** The same for those that wait for their next delivery, earliest first. */
+  readonly delayed: (limit: number, after?: Key) => Read<ReadonlyArray<InFlight & Listed>>
 }
+
+const delayedUnder = (base: Collection<unknown>, prefix: Key, limit: number, after: Key | undefined) =>
+  Effect.map(InspectItems.listed(base, prefix, limit, after), (found) =>
+    found.map((each) => ({ ...each, dueMillis: InspectItems.dueMillisOf(each.key, prefix) }))
+  )
 
 export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQueue">): Work => {
   const { base, queueCells } = Description.of(handle)!
   const inFlight = (limit: number, after?: Key) => InspectItems.listed(base, queueCells!.inFlight, limit, after)
-  return { handle, toJson, inFlight, delayed: (limit) => handle.delayed({ limit }) }
+  const prefix = queueCells!.delayed
+  // Items that are due are listed as waiting.
+  const delayed = (limit: number, after?: Key) =>
+    Effect.flatMap(base.now, (now) => delayedUnder(base, prefix, limit, after ?? prefix + encodePart(now)))
+  return { handle, toJson, inFlight, delayed }
 }
 
 export interface WorkOfSpace extends Work {
@@ -62,10 +76,7 @@ export const workOfSpace = Effect.fnUntraced(function* (
     toJson,
     available: (limit) => InspectItems.unexpiredListed(base, keys.tuples, limit),
     inFlight: (limit, after) => InspectItems.listed(base, keys.inFlight, limit, after),
-    delayed: (limit) =>
-      Effect.map(InspectItems.listed(base, keys.delayed, limit), (found) =>
-        found.map((each) => ({ ...each, dueMillis: InspectItems.dueMillisOf(each.key, keys.delayed) }))
-      )
+    delayed: (limit, after) => delayedUnder(base, keys.delayed, limit, after)
   }
 })
 

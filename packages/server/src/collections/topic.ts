@@ -9,7 +9,7 @@ import { pinnedTo } from "../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { requireKnownOptions, withoutPromise } from "@weft/domain/internal/client"
+import { requireKnownOptions, asHandler } from "@weft/domain/internal/client"
 import { beginWait } from "../client/outageRetries.ts"
 import { isOutage } from "@weft/domain/internal/errors"
 
@@ -104,13 +104,14 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
 }
 
 const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>): RemoteTopic<A> => {
+  const topic = name
   const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
   const subscription = (remote: RemoteShape, name: string): RemoteSubscription<A> => ({
     name,
     process: (handler) =>
       Effect.flatMap(pinnedTo(remote, beginWait(connection, send("next", { name }))), (message) =>
         Effect.tap(
-          Effect.suspend(() => withoutPromise("handler", handler(message))),
+          Effect.suspend(() => asHandler(handler(message), { collection: topic, subscription: name })),
           // Idempotent, so it is also repeated after `CommitUnknown`.
           remote.outages.retry(
             pinnedTo(remote, send("done", { name, position: message.position, hasMissed: message.hasMissed })),

@@ -1,6 +1,6 @@
 /**
- * The dashboard and the command line list leased items and dead letters, and retry or remove dead letters. Queues and
- * tuple spaces behave alike.
+ * The dashboard and the command line list leased, delayed and dead items, and retry or remove them. Queues and tuple
+ * spaces behave alike.
  */
 import { Effect, Fiber, Layer, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
@@ -143,6 +143,72 @@ describe.each(Object.entries(kinds))("%s", (collection, { add, command, lease, l
         expect((yield* weft("reader", command, word, collection)).exitCode).toBe(1)
       expect(yield* rows("root", "remove-dead", "--limit", "1")).toEqual([{ removed: 1 }])
       expect([yield* rows("root", "retry"), yield* size]).toEqual([[{ retried: 2 }], 2])
+    })
+  )
+})
+
+const backingOff = {
+  items: DQueue.make("items", { value: Schema.Tuple([Schema.String]), redeliverAfter: (n) => (n < 5 ? 0 : "1 day") }),
+  tuples: StoreTupleSpace.make("tuples", {
+    tuple: Schema.Tuple([Schema.String]),
+    redeliverAfter: (n) => (n < 5 ? 0 : "1 day")
+  })
+}
+
+describe.each(Object.entries(kinds))("%s in backoff", (collection, { command, list }) => {
+  const { items, tuples } = backingOff
+  const fail = () => Effect.fail("503")
+  const failOnce = Effect.flip(collection === "items" ? items.process(fail) : tuples.process([any], fail))
+  const failing = (path: string) =>
+    Effect.andThen(
+      collection === "items" ? items.offer([path]) : tuples.out([path]),
+      Effect.replicateEffect(failOnce, 5)
+    )
+  const test = (title: string, body: Effect.Effect<unknown, unknown, any>) => {
+    const incident = Effect.all([permissions.set("reader", { read: [collection] }), failing("a"), failing("b"), body])
+    // The cast is right, because `served` provides all that the tests need.
+    it(title, () => run(Effect.provide(Effect.scoped(incident), served({ token, users })) as Effect.Effect<unknown>))
+  }
+
+  test(
+    "the dashboard's problem links to their list, where only a writer ends the backoffs",
+    Effect.gen(function* () {
+      const [root, reader] = yield* Effect.all([loggedIn("root"), loggedIn("reader")])
+      const { collections, problems } = yield* root["Admin.status"]()
+      expect(problems.filter(({ kind }) => kind === "failing")).toMatchObject([{ collection, list: "delayed" }])
+      const mayRetry = (all: typeof collections) =>
+        all.flatMap(({ sections }) => sections.filter((each) => each.mayRetryDelayed).map(({ name }) => name))
+      expect([mayRetry(collections), mayRetry((yield* reader["Admin.status"]()).collections)]).toEqual([
+        ["delayed"],
+        []
+      ])
+      const delayed = Effect.map(root["Admin.rows"]({ collection, section: "delayed" }), ({ rows }) => rows.length)
+      expect(yield* Effect.flip(reader["Admin.retryDelayed"]({ collection }))).toMatchObject({
+        reason: { _tag: "Denied" }
+      })
+      expect([yield* delayed, yield* root["Admin.retryDelayed"]({ collection }), yield* delayed]).toEqual([2, 2, 0])
+    })
+  )
+
+  test(
+    "the command line lists them, and ends the backoffs",
+    Effect.gen(function* () {
+      const { port } = yield* serveApi(backingOff, yield* Backend, { token, users })
+      const weft = runWeft({ WEFT_STORE: `weft://127.0.0.1:${port}`, WEFT_TOKEN: "root" })
+      const rows = (word: string, ...args: ReadonlyArray<string>) =>
+        Effect.map(
+          Effect.promise(() => weft(command, word, collection, ...args, "--json")),
+          ({ printed }) => printed.split("\n").flatMap((line) => (line ? [JSON.parse(line)] : []))
+        )
+      const rowOf = (path: string) => ({
+        due: expect.stringMatching(/Z$/),
+        deliveries: 5,
+        failure: "503",
+        value: [path]
+      })
+      expect(yield* rows(list, "--delayed")).toEqual([rowOf("a"), rowOf("b")])
+      if (command === "tuple") expect(yield* rows(list, "b", "--delayed", "--limit", "1")).toEqual([rowOf("b")])
+      expect([yield* rows("retry-delayed"), yield* rows(list, "--delayed")]).toEqual([[{ retried: 2 }], []])
     })
   )
 })

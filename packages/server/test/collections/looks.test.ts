@@ -40,9 +40,9 @@ it("a server without users recovers for a typed client that only looks", () =>
 it("a user who may only read sees what the server recovers, and gets no error and no log", () =>
   onSite(everyone, function* (site) {
     const logs: Array<unknown> = []
-    const logged = Effect.provide(Logger.layer([Logger.make(({ message }) => logs.push(message))]))
+    const logger = Logger.layer([Logger.make(({ message }) => logs.push(message))])
     yield* site.locally(Permissions.permissions.set("watcher", { read: ["queue"] }))
-    const store = yield* Effect.provideService(logged(site.storeOfUser("watcher")), References.MinimumLogLevel, "Warn")
+    const store = yield* Effect.provideService(site.storeOfUser("watcher", logger), References.MinimumLogLevel, "Warn")
     yield* dieWithItem(site)
     expect([yield* Effect.provide(sizesOf(queue.size), store), logs]).toEqual([[0, 1], []])
   }))

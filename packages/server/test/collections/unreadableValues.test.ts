@@ -124,6 +124,7 @@ const queue = (make: Kind["make"]): Kind => ({
     isEmpty: (h) => h.isEmpty,
     isFull: (h) => h.isFull,
     clear: (h) => h.clear,
+    retryDelayed: (h) => h.retryDelayed(),
     retryDeadLetters: (h) => h.retryDeadLetters(),
     removeDeadLetters: (h) => h.removeDeadLetters()
   },
@@ -353,6 +354,7 @@ const kinds: Record<string, Kind> = {
     works: {
       out: (h) => h.out(["js"]),
       interests: (h) => h.interests,
+      retryDelayed: (h) => h.retryDelayed(),
       retryDeadLetters: (h) => h.retryDeadLetters(),
       removeDeadLetters: (h) => h.removeDeadLetters(),
       worker: (h) => workerGetsReadableValue((handler) => h.worker([any], handler)),

@@ -101,10 +101,11 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
     }
   })
   /** Starts the server "store", and opens the store through it with the token of `user`. */
-  const storeOfUser = Effect.fnUntraced(function* (user: string) {
+  const storeOfUser = Effect.fnUntraced(function* (user: string, ofClient: Layer.Layer<never> = Layer.empty) {
     yield* serve("store", { login: undefined, rawStore: true, users: { [user]: Redacted.make(tokenOf(user)) } })
     const connection = layerConnection(network, world.addHost(user), ["store"], () => {})
-    return Layer.succeedContext(yield* Layer.build(Store.layer(Layer.provide(RemoteBackend.layer(), connection))))
+    const store = Store.layer(Layer.provide(RemoteBackend.layer(), connection))
+    return Layer.succeedContext(yield* Layer.build(Layer.provide(store, ofClient)))
   })
   return {
     login,

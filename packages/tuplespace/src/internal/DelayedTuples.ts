@@ -82,15 +82,20 @@ export class DelayedTuples {
   /** Promotes up to `max` due tuples, and returns their number. */
   promote(tx: TxView, max: number): number {
     const due = this.due(tx, max)
-    const tupleKeys = due.map(({ key }) => this.tupleKey(key))
+    this.requeue(tx, due)
+    return due.length
+  }
+
+  /** Promotes tuples, whether they are due or not. `cells` list their index entries. */
+  requeue(tx: TxView, cells: ReadonlyArray<Item>): void {
+    const tupleKeys = cells.map(({ key }) => this.tupleKey(key))
     tx.prefetch(tupleKeys, [])
     for (const [i, key] of tupleKeys.entries()) {
       const value = tx.get(key)
-      if (value !== undefined) putTupleBack(tx, this.keys.tuples + stampOf(key), value, this.entriesIn(due[i]!))
+      if (value !== undefined) putTupleBack(tx, this.keys.tuples + stampOf(key), value, this.entriesIn(cells[i]!))
       tx.delete(key)
-      tx.delete(due[i]!.key)
+      tx.delete(cells[i]!.key)
     }
-    return due.length
   }
 
   /**

@@ -8,7 +8,7 @@ import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
 import * as Worker from "../Worker.ts"
-import { withoutPromise } from "@weft/domain/internal/client"
+import { asHandler } from "@weft/domain/internal/client"
 
 interface Defect {
   readonly _tag: "Defect"
@@ -73,7 +73,7 @@ export const runJob = ({ input, start, worker }: Job): Effect.Effect<RunOutcome,
   return Effect.flatMap(
     Effect.exit(
       Effect.provideService(
-        Effect.flatMap(decoded, (value) => withoutPromise("handler", worker.run(value))),
+        Effect.flatMap(decoded, (value) => asHandler(worker.run(value), { worker: worker.name })),
         Worker.Evaluator,
         evaluator
       )

@@ -48,6 +48,7 @@ export const provideStore = <T extends ReadonlyArray<unknown>, Ps, S = Store>(
     copyCollect: (template, into) => provide(space.copyCollect(template, unwrap(into))),
     notify: (template) => Stream.provideContext(space.notify(template), context) as Stream.Stream<any, StoreError>,
     interests: provide(Effect.suspend(() => space.interests)),
+    retryDelayed: () => provide(space.retryDelayed()),
     deadLetters: (page) => provide(space.deadLetters(page)),
     retryDeadLetters: (...which) => provide(space.retryDeadLetters(...which)),
     removeDeadLetters: (...which) => provide(space.removeDeadLetters(...which))

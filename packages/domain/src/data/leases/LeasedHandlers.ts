@@ -13,7 +13,6 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { hasCode, isNoSuchTenant } from "../../backend/errors.ts"
-import { withoutPromise } from "../../backend/input/promises.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
 import type { Key } from "../../core/keys/Key.ts"
@@ -32,6 +31,7 @@ import * as Operation from "../../stm/operations/Operation.ts"
 import { retryWhole, retryEachTransaction } from "../../stm/context/outageRetries.ts"
 import { saysRemoved } from "../../stm/store/restoreMarker.ts"
 import type { Collection } from "../collections/base/Collection.ts"
+import { asHandler, deliveryAnnotations, type NamedDelivery } from "./asHandler.ts"
 import type { ClientTake } from "./ClientTake.ts"
 import { competingTake, undoneOnFailure } from "./competingTake.ts"
 import { GroupTakes, type Source } from "./GroupTake.ts"
@@ -126,6 +126,7 @@ export interface Leasing<H> {
    */
   readonly remove: (tx: TxView, held: H) => boolean
   readonly batch: BatchSteps<H>
+  readonly describe: (held: H) => NamedDelivery
 }
 
 type Done = Effect.Effect<void, StoreError>
@@ -282,13 +283,23 @@ export class LeasedHandlers<H extends LeasedItem> {
   ): Effect.Effect<B, E | StoreError, any> {
     return Effect.uninterruptibleMask((restore) => {
       const next: Effect.Effect<B, E | StoreError, any> = Effect.flatMap(this.take(take, restore), (held) =>
-        Effect.flatMap(exitWithinGrace(aroundRun(held, runWhileLeased(held, handler)), graceMillis, restore), (exit) =>
-          Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
-            Effect.flatMap(this.finish(held, ended, end, restore), (isFinal): Effect.Effect<B, E | StoreError, any> => {
-              const refusal = refusalOf?.(held)
-              return refusal === undefined ? (isFinal ? exit : next) : Effect.fail(refusal)
-            })
-          )
+        Effect.flatMap(
+          exitWithinGrace(
+            aroundRun(held, runWhileLeased(held, handler)),
+            graceMillis,
+            restore,
+            () => `${this.provider.label}: ${held.label}`
+          ),
+          (exit) =>
+            Effect.flatMap(failIfInterruptedByItself(held, exit, restore), (ended) =>
+              Effect.flatMap(
+                this.finish(held, ended, end, restore),
+                (isFinal): Effect.Effect<B, E | StoreError, any> => {
+                  const refusal = refusalOf?.(held)
+                  return refusal === undefined ? (isFinal ? exit : next) : Effect.fail(refusal)
+                }
+              )
+            )
         )
       )
       return next
@@ -296,20 +307,23 @@ export class LeasedHandlers<H extends LeasedItem> {
   }
 
   /** Returns a handler that gets its `done`, and is counted in reports. */
-  private counted<B, E, R>(handler: (held: H, done: Done) => Effect.Effect<B, E, R>, remove: Leasing<H>["remove"]) {
+  private counted<B, E, R>(handler: (held: H, done: Done) => Effect.Effect<B, E, R>, { describe, remove }: Leasing<H>) {
     const { base } = this.provider
     return (held: H) =>
       Effect.flatMap(base.store, (store) =>
-        countedHandler(base, () => withoutPromise("handler", handler(held, this.doneOf(held, remove, store))))
+        countedHandler(base, () =>
+          asHandler(handler(held, this.doneOf(held, remove, store)), deliveryAnnotations(base.name, describe(held)))
+        )
       )
   }
 
   /** Implements `worker`. */
   worker(
-    { batch, end, remove, take }: Leasing<H>,
+    leasing: Leasing<H>,
     handler: (held: H, done: Done) => Effect.Effect<unknown, unknown, any>,
-    worker: ItemWorker<H>
+    worker: Omit<ItemWorker<H>, "describe">
   ): Effect.Effect<never, StoreError, any> {
+    const { batch, describe, end, take } = leasing
     const leasesOf = (batches: SlotBatches<H>): SlotLeases<H, unknown> => ({
       take: (restore, previous) =>
         Effect.flatMap(
@@ -334,19 +348,20 @@ export class LeasedHandlers<H extends LeasedItem> {
           return Effect.ignore(this.end(held, exit, () => ended))
         })
     })
-    const run = this.counted(handler, remove)
+    const run = this.counted(handler, leasing)
     return Effect.suspend(() =>
-      runStoreWorker(this.provider, leasesOf(new SlotBatches(this.provider.base, batch)), run, worker)
+      runStoreWorker(this.provider, leasesOf(new SlotBatches(this.provider.base, batch)), run, { ...worker, describe })
     )
   }
 
   /** Implements `process`. */
   process<B, E, R>(
-    { end, remove, take }: Leasing<H>,
+    leasing: Leasing<H>,
     handler: (held: H, done: Done) => Effect.Effect<B, E, R>,
     options: GraceOptions | undefined
   ): Effect.Effect<B, E | StoreError, any> {
-    const run = this.counted(handler, remove)
+    const { end, take } = leasing
+    const run = this.counted(handler, leasing)
     return withGraceOf(options, (graceMillis) =>
       this.handle(take, run, (held, exit) => end(held, exit, graceMillis !== undefined), { graceMillis })
     )

@@ -17,6 +17,7 @@ import type { TxView } from "../../stm/kernel/TxView.ts"
 import { backoffAfterCrash, fractionOf, isCulprit, isSuspect } from "./crashes.ts"
 import { messageOf } from "./describeCause.ts"
 import { backoffAfterInterruption } from "./interruptions.ts"
+import type { Recovery } from "./Recovery.ts"
 
 /**
  * How a delivery ends without success:
@@ -32,6 +33,7 @@ interface Crash {
   readonly suspects: number
   /** Differs for each delivery, and decides its random backoff. */
   readonly seed: string
+  readonly recovery: Recovery
 }
 
 /** Classifies the end of a delivery whose handler has not succeeded. A worker is only interrupted when it stops. */
@@ -103,10 +105,15 @@ export const warnOfDeadLetter = (subject: string, { deliveries, error }: Deliver
 /** Identifies stored work by any key of its collection, and a key part that begins with its stamp. */
 type Work = readonly [kind: "Queue" | "Space", key: Key, stamp: Key]
 
-const subjectOf = ([kind, key, stamp]: Work): string => {
+const namesOf = ([kind, key, stamp]: Work) => {
   // The casts are right for each key that Weft has made.
   const [name, { index, version }] = [decodePart(key, 0).part as string, decodePart(stamp, 0).part as Stamp]
-  return `${kind} ${JSON.stringify(name)}: ${kind === "Queue" ? "item" : "tuple"} ${version}.${index}`
+  return { kind, name, label: `${kind === "Queue" ? "item" : "tuple"} ${version}.${index}` }
+}
+
+const subjectOf = (work: Work): string => {
+  const { kind, label, name } = namesOf(work)
+  return `${kind} ${JSON.stringify(name)}: ${label}`
 }
 
 /**
@@ -128,10 +135,12 @@ export const afterStoredDelivery = (
   const changed = withHistory(stored, history)
   const value =
     changed.size <= limitsOf(tx).valueBytes ? changed : withHistory(stored, { ...history, error: before.error })
-  if (next !== "dead") return { value, next }
-  // A user of the raw store may have written any keys into a cleanup action.
-  tx.onCommit({ effect: Effect.ignoreCause(Effect.suspend(() => warnOfDeadLetter(subjectOf(work), history))) })
-  return { value: withoutExpiry(value), next }
+  if (typeof end === "object" && "seed" in end) end.recovery.note(tx, () => ({ ...namesOf(work), next }))
+  else if (next === "dead") {
+    // A user of the raw store may have written any keys into a cleanup action.
+    tx.onCommit({ effect: Effect.ignoreCause(Effect.suspend(() => warnOfDeadLetter(subjectOf(work), history))) })
+  }
+  return { value: next === "dead" ? withoutExpiry(value) : value, next }
 }
 
 /** The options of a queue or a tuple space for failed deliveries, with their defaults. */

@@ -14,6 +14,8 @@ import { requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../backend/input/numbers.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { untraced } from "../../backend/untraced.ts"
+import { warnOfCutOff } from "./leasedRuns.ts"
+import { listOf } from "./listOf.ts"
 
 /** The options of the `worker` of a job queue, a queue or a tuple space. */
 export interface WorkerOptions {
@@ -34,12 +36,9 @@ export const workerOptionNames = { concurrency: true, grace: true }
  */
 const longStopMillis = 15_000
 
-/** The maximum number of ids in that warning. */
-const maxLoggedIds = 10
-
 /**
- * The fibers of a worker's handlers, with the ids of their work. They continue after an interruption, until the grace
- * period is over.
+ * The fibers of a worker's handlers, with the names of their work, such as `item 12.0`. They continue after an
+ * interruption, until the grace period is over.
  */
 export class RunningHandlers extends Map<Fiber.Fiber<unknown, unknown>, string> {
   /** Opens when the grace period begins. */
@@ -90,13 +89,11 @@ export const logOnFailure = <A, E, R, R2 = never>(
 const warnOfLongStop = Effect.fnUntraced(function* (label: string, running: RunningHandlers) {
   yield* Effect.sleep(longStopMillis)
   if (running.size === 0) return
-  const ids = [...running.values()].slice(0, maxLoggedIds).map((id) => JSON.stringify(id))
-  const others = running.size > ids.length ? ` and ${running.size - ids.length} more` : ""
   const why = running.isGraceOver
     ? "They were interrupted, but have not ended. Look for an uninterruptible effect or a finalizer that hangs"
     : "They are interrupted when the worker's `grace` is over"
   yield* Effect.logWarning(
-    `${label}: a worker that is stopping has waited ${longStopMillis / 1_000} s for the handlers of ${ids.join(", ")}${others}. ${why}`
+    `${label}: a worker that is stopping has waited ${longStopMillis / 1_000} s for the handlers of ${listOf([...running.values()])}. ${why}`
   )
 })
 
@@ -109,6 +106,8 @@ export interface Lifecycle {
    */
   readonly isClosing?: Effect.Effect<boolean, never, any> | undefined
   readonly options: WorkerOptions | undefined
+  /** Set for those of Weft's own workers whose handlers are meant to be interrupted. They log no warning for that. */
+  readonly stopsQuietly?: boolean | undefined
 }
 
 /**
@@ -116,7 +115,7 @@ export interface Lifecycle {
  * interrupts the running handlers after the grace period. Returns when `work` has ended.
  */
 export const runUntilStopped = (
-  { isClosing, label, options }: Lifecycle,
+  { isClosing, label, options, stopsQuietly = false }: Lifecycle,
   work: (concurrency: number, running: RunningHandlers) => Effect.Effect<never, StoreError, any>
 ): Effect.Effect<never, StoreError, any> =>
   Effect.gen(function* () {
@@ -137,7 +136,10 @@ export const runUntilStopped = (
         const warning = yield* Effect.forkChild(warnOfLongStop(label, running))
         yield* Effect.timeoutOption(Fiber.await(all), graceMillis)
         running.isGraceOver = true
+        // The end of the last handler may have resumed this fiber, before that handler has left `running`.
+        const cutOff = [...running].flatMap(([handler, name]) => (handler.pollUnsafe() === undefined ? [name] : []))
         for (const handler of running.keys()) handler.interruptUnsafe()
+        if (cutOff.length > 0 && !stopsQuietly) yield* warnOfCutOff(`${label}: ${listOf(cutOff)}`, graceMillis)
         yield* Effect.andThen(Fiber.await(all), Fiber.interrupt(warning))
         return yield* exit
       })

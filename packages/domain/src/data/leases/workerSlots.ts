@@ -14,6 +14,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { HolderSession } from "../../stm/client/cutOff.ts"
 import type { Definition } from "../../stm/interop/Definition.ts"
 import { hasTracer } from "../../stm/interop/spans.ts"
+import { deliveryAnnotations, type NamedDelivery } from "./asHandler.ts"
 import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 import { inHandlerSpan, logHandlerFailure } from "./observeHandler.ts"
 import { type Lifecycle, type RunningHandlers, runUntilStopped } from "./workerLifecycle.ts"
@@ -41,7 +42,8 @@ export interface SlotLeases<H, B> {
 }
 
 export interface SlotHandler<H, B> {
-  readonly idOf: (held: H) => string
+  /** Returns the name of the work in messages, such as `item 12.0`. */
+  readonly labelOf: (held: H) => string
   /** Runs the handler, and logs its failure. */
   readonly run: (held: H) => Effect.Effect<B, unknown, any>
   /** Logs a failure that `run` can't see: the handler has interrupted itself. */
@@ -51,11 +53,11 @@ export interface SlotHandler<H, B> {
 /** One turn of a slot. Interrupting it does not interrupt a handler that has begun. `running` does that. */
 export const handleNext = <H extends Held, B>(
   { end, take }: SlotLeases<H, B>,
-  { idOf, logFailure, run }: SlotHandler<H, B>,
+  { labelOf, logFailure, run }: SlotHandler<H, B>,
   running: RunningHandlers
 ): Effect.Effect<void, StoreError, any> => {
   const track = (fiber: Fiber.Fiber<unknown, unknown>, held: H) => {
-    running.set(fiber, idOf(held))
+    running.set(fiber, labelOf(held))
     fiber.addObserver(() => running.delete(fiber))
   }
   // The grace period may have ended since the take. Nothing would interrupt this handler then.
@@ -82,8 +84,7 @@ export const repeatSlot = <E, R>(turn: Effect.Effect<void, E, R>): Effect.Effect
 /** What the `worker` of a queue or a tuple space gives to `runItemWorker`, wherever its items are. */
 export interface ItemWorker<H> extends Pick<Lifecycle, "options"> {
   readonly definition: Definition
-  /** `label` is the name of the item or tuple in messages, such as `item 12.0`. */
-  readonly describe: (held: H) => { readonly label: string; readonly deliveries: number }
+  readonly describe: (held: H) => NamedDelivery
 }
 
 interface ItemSource<H> extends SlotLeases<H, unknown>, Omit<Lifecycle, "options"> {
@@ -100,9 +101,9 @@ export const runItemWorker = <H extends Held>(
 ): Effect.Effect<never, StoreError, any> => {
   const { name } = source
   const logFailure = (held: H, cause: Cause.Cause<unknown>) => {
-    const { deliveries, label } = describe(held)
-    const annotations = { collection: name, work: label, delivery: deliveries }
-    return logHandlerFailure(`${source.label}: delivery ${deliveries} of ${label}`, cause, annotations)
+    const delivery = describe(held)
+    const subject = `${source.label}: delivery ${delivery.deliveries} of ${delivery.label}`
+    return logHandlerFailure(subject, cause, deliveryAnnotations(name, delivery))
   }
   const run = (held: H) =>
     Effect.withFiber((fiber) => {
@@ -113,7 +114,7 @@ export const runItemWorker = <H extends Held>(
       const { deliveries, label } = describe(held)
       return inHandlerSpan(name, label, logged, { "weft.delivery": deliveries })
     })
-  const slot = { idOf: (held: H) => describe(held).label, run, logFailure }
+  const slot = { labelOf: (held: H) => describe(held).label, run, logFailure }
   return runUntilStopped({ ...source, options }, (length, running) =>
     Effect.flatMap(source.outages, (outages) =>
       // After `CommitUnknown`, a take undoes whatever it may have done. So it is safe to repeat it then, too.

@@ -13,6 +13,7 @@ import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
+import { Recovery } from "../leases/Recovery.ts"
 import { runAction } from "./cleanup.ts"
 import * as sessionOps from "./sessionOps.ts"
 
@@ -55,26 +56,30 @@ export const isDataFailure = (cause: Cause.Cause<StoreError>): boolean =>
  * Runs the cleanup of an ended session, in bounded batches. Safe to run by several processes, any number of times. An
  * action that can't run, for example on a corrupt cell, is logged and stays for a later tick.
  */
-export const runCleanup = <Id>(
+export const runCleanup = <Id>(store: StoreKey<Id>, sid: string): Effect.Effect<void, StoreError, Id> =>
+  Recovery.logging(sid, (recovery) => runBatches(store, sid, maxActions, recovery))
+
+const runBatches = <Id>(
   store: StoreKey<Id>,
   sid: string,
-  max = maxActions
+  max: number,
+  recovery: Recovery
 ): Effect.Effect<void, StoreError, Id> =>
   Effect.matchCauseEffect(
-    Operation.make(store, "session.cleanup", (tx) => sessionOps.runCleanup(tx, sid, max)),
+    Operation.make(store, "session.cleanup", (tx) => sessionOps.runCleanup(tx, sid, max, recovery)),
     {
-      onSuccess: (count) => (count < max ? Effect.void : runCleanup(store, sid, max)),
+      onSuccess: (count) => (count < max ? Effect.void : runBatches(store, sid, max, recovery)),
       onFailure: (cause) => {
         if (!isDataFailure(cause)) return Effect.failCause(cause)
         // The batch may be too large for one commit, or one action in it may be bad. So this tries half as many, and
         // finally each action alone.
-        return max > 1 ? runCleanup(store, sid, Math.floor(max / 2)) : runActionsSingly(store, sid)
+        return max > 1 ? runBatches(store, sid, Math.floor(max / 2), recovery) : runActionsSingly(store, sid, recovery)
       }
     }
   )
 
 /** Runs each action of an ended session in a transaction of its own. */
-const runActionsSingly = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: string) {
+const runActionsSingly = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, sid: string, recovery: Recovery) {
   const prefix = Cells.cleanupPrefix(sid)
   let failure: Cause.Cause<StoreError> | undefined
   for (let start = prefix; ;) {
@@ -83,7 +88,7 @@ const runActionsSingly = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, s
       sessionOps.exists(tx, sid) ? undefined : tx.peek(next)[0]?.key
     )
     if (key === undefined) break
-    yield* Effect.catchCauseIf(endWith(store, key), isDataFailure, (cause) =>
+    yield* Effect.catchCauseIf(runOne(store, key, recovery), isDataFailure, (cause) =>
       // What this process may not write, it leaves to the others.
       Effect.sync(() => void (isDenial(Cause.squash(cause)) || (failure ??= cause)))
     )
@@ -101,14 +106,17 @@ const runActionsSingly = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, s
  * is alive.
  */
 export const endWith = <Id>(store: StoreKey<Id>, key: Key): Effect.Effect<void, StoreError, Id> =>
+  Recovery.logging(Cells.sidOf(key, Cells.prefixes.cleanup), (recovery) => runOne(store, key, recovery))
+
+const runOne = <Id>(store: StoreKey<Id>, key: Key, recovery: Recovery): Effect.Effect<void, StoreError, Id> =>
   Effect.flatMap(
     Operation.make(store, "session.cleanup", (tx) => {
       const value = tx.get(key)
       if (value === undefined) return "done"
       sessionOps.close(tx, Cells.sidOf(key, Cells.prefixes.cleanup))
-      return runAction(tx, key, value, 1)
+      return runAction(tx, key, value, { max: 1, suspects: 1, recovery })
     }),
-    (result) => (result === "more" ? endWith(store, key) : Effect.void)
+    (result) => (result === "more" ? runOne(store, key, recovery) : Effect.void)
   )
 
 /**

@@ -16,18 +16,25 @@ import { crashesOf } from "../../core/values/ValueMetadata.ts"
 import { JobStates } from "../../work/jobs/stored/states/JobStates.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { isSuspect } from "../leases/crashes.ts"
+import type { Recovery } from "../leases/Recovery.ts"
 import type { DeliveryEnd } from "../leases/redelivery.ts"
 import { requeueTuple } from "./tupleCleanup.ts"
+
+/** What the actions that run together share. */
+interface Cleanup {
+  /** An action with much to do stops after this many items. */
+  readonly max: number
+  /** What `countSuspects` has returned for these actions. */
+  readonly suspects: number
+  readonly recovery: Recovery
+}
 
 interface Kind<A> {
   readonly schema: Schema.Codec<A>
   /** Every key that the action changes begins with one of these. */
   readonly prefixes: (action: A) => ReadonlyArray<Key>
-  /**
-   * Runs the action, which is stored at `key`. An action with much to do stops after `max` items, and returns `"more"`
-   * to be run again. `suspects` is what `countSuspects` has returned for the actions that run together.
-   */
-  readonly run: (tx: TxView, action: A, key: Key, max: number, suspects: number) => "more" | void
+  /** Runs the action, which is stored at `key`. Returns `"more"` to be run again. */
+  readonly run: (tx: TxView, action: A, key: Key, cleanup: Cleanup) => "more" | void
 }
 
 type Kinds = { readonly [A in Cells.CleanupAction as A["kind"]]: Kind<A> }
@@ -44,8 +51,8 @@ const sidOf = (key: Key): string => Cells.sidOf(key, Cells.prefixes.cleanup)
  */
 const isPlanned = (tx: TxView, key: Key): boolean => tx.get(Cells.plannedEndKey(sidOf(key))) !== undefined
 
-const deliveryEndFor = (tx: TxView, key: Key, suspects: number): DeliveryEnd =>
-  isPlanned(tx, key) ? "cancelled" : { suspects, seed: key }
+const deliveryEndFor = (tx: TxView, key: Key, { recovery, suspects }: Cleanup): DeliveryEnd =>
+  isPlanned(tx, key) ? "cancelled" : { suspects, seed: key, recovery }
 
 const kinds: Kinds = {
   // Requeues an item of a queue that was being handled.
@@ -61,7 +68,7 @@ const kinds: Kinds = {
       since: Schema.optional(Schema.Finite)
     }),
     prefixes: ({ backoff, dead, inFlight, ready, taken }) => [inFlight, ready, dead, taken, backoff.delayed],
-    run: (tx, action, key, _, suspects) => requeue(tx, action, deliveryEndFor(tx, key, suspects))
+    run: (tx, action, key, cleanup) => requeue(tx, action, deliveryEndFor(tx, key, cleanup))
   },
   // Moves the reserved items back into their queue.
   moveBack: {
@@ -122,7 +129,7 @@ const kinds: Kinds = {
       registry,
       ...index
     ],
-    run: (tx, action, key, _, suspects) => requeueTuple(tx, action, deliveryEndFor(tx, key, suspects))
+    run: (tx, action, key, cleanup) => requeueTuple(tx, action, deliveryEndFor(tx, key, cleanup))
   },
   // Ends the runs of the session's active jobs in one queue.
   jobs: {
@@ -135,8 +142,8 @@ const kinds: Kinds = {
     // A job that dies also changes its parents, which may be in other queues. Those needn't be listed, because a parent
     // changes only if a cell in its own queue names the job (`flows.ts`).
     prefixes: ({ name }) => [encodePart(name)],
-    run: (tx, { name, worker }, key, max) =>
-      new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker }) === max
+    run: (tx, { name, worker }, key, { max, recovery }) =>
+      new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker, recovery }) === max
         ? "more"
         : undefined
   },
@@ -187,17 +194,11 @@ export const removeEmptyAction = (tx: TxView, key: Key, value: Value): void => {
 }
 
 /** Runs the action in a cell, and deletes it unless there is `"more"` to do. Leaves an `"unknown"` kind alone. */
-export const runAction = (
-  tx: TxView,
-  key: Key,
-  value: Value,
-  max: number,
-  suspects = 1
-): "done" | "more" | "unknown" => {
+export const runAction = (tx: TxView, key: Key, value: Value, cleanup: Cleanup): "done" | "more" | "unknown" => {
   const action = Cells.cleanupOf(value)
   const kind = kindOf(action)
   if (kind === undefined) return "unknown"
-  if (kind.run(tx, action, key, max, suspects) === "more") return "more"
+  if (kind.run(tx, action, key, cleanup) === "more") return "more"
   tx.delete(key)
   return "done"
 }

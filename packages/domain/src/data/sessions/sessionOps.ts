@@ -11,6 +11,7 @@ import * as Cells from "../../core/sessions/SessionCells.ts"
 import { restoreMarker } from "../../core/SystemKeys.ts"
 import { restrictedTo } from "../../stm/kernel/refusals.ts"
 import { type Item, retry, type TxView } from "../../stm/kernel/TxView.ts"
+import type { Recovery } from "../leases/Recovery.ts"
 import { countSuspects, isEmptyAction, removeEmptyAction, runAction } from "./cleanup.ts"
 
 /** Returns whether the session still exists. Adds it to the read set. */
@@ -123,15 +124,15 @@ export const remove = (tx: TxView, sid: string, seenHeartbeat: number): boolean 
  * Runs at most `max` cleanup actions of an ended session. Returns how many, or `max` if more is left. Idempotent. Skips
  * actions of a kind that only a newer version of Weft knows, so that a process of that version can run them.
  */
-export const runCleanup = (tx: TxView, sid: string, max: number): number => {
+export const runCleanup = (tx: TxView, sid: string, max: number, recovery: Recovery): number => {
   if (exists(tx, sid)) return 0
   const end = prefixEnd(Cells.cleanupPrefix(sid))
   for (let start = Cells.cleanupPrefix(sid); ;) {
     const items = tx.range({ start, end, limit: max })
-    const suspects = countSuspects(tx, items)
+    const cleanup = { max, suspects: countSuspects(tx, items), recovery }
     let unknown = 0
     for (const { key, value } of items) {
-      const result = runAction(tx, key, value, max, suspects)
+      const result = runAction(tx, key, value, cleanup)
       if (result === "more") return max
       if (result === "unknown") unknown++
     }

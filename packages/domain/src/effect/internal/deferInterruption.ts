@@ -6,11 +6,16 @@
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
 import type * as Scope from "effect/Scope"
+import { warnOfCutOff } from "../../data/leases/leasedRuns.ts"
 import { interceptInterruptions } from "../../stm/interop/fibers.ts"
 
-/** Holds back an interruption of the calling fiber until the scope closes, but at most for `graceMillis`. */
+/**
+ * Holds back an interruption of the calling fiber until the scope closes, but at most for `graceMillis`. `subject` names
+ * the queue and the work.
+ */
 export const deferInterruption = Effect.fnUntraced(function* (
-  graceMillis: number
+  graceMillis: number,
+  subject: string
 ): Effect.fn.Return<void, never, Scope.Scope> {
   const fiber = yield* Effect.fiber
   const stopping = Latch.makeUnsafe()
@@ -25,5 +30,6 @@ export const deferInterruption = Effect.fnUntraced(function* (
     for (const interrupt of pendingInterrupts.splice(0)) interrupt()
   })
   yield* Effect.addFinalizer(() => endGrace)
-  yield* Effect.forkScoped(Effect.andThen(stopping.await, Effect.delay(endGrace, graceMillis)))
+  const cutOff = Effect.andThen(warnOfCutOff(subject, graceMillis), endGrace)
+  yield* Effect.forkScoped(Effect.andThen(stopping.await, Effect.delay(cutOff, graceMillis)))
 })

@@ -11,6 +11,7 @@ import { TestClock } from "effect/testing"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { backoffAfterCrash } from "../../../src/data/leases/crashes.ts"
+import { Recovery } from "../../../src/data/leases/Recovery.ts"
 import { afterDelivery } from "../../../src/data/leases/redelivery.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
 import { Archive, DQueue, Store, type StoreError } from "../../../src/index.ts"
@@ -126,7 +127,11 @@ it.effect("an export and an import keep the count of crashes", () =>
 it("after a crash, the default backoff is a job's, and `redeliverAfter` replaces it unless suspects must be told apart", () => {
   const after = (crashes: number, suspects: number, backoffMillis?: number) => {
     const history = { deliveries: crashes, crashes: crashes - 1, interruptions: 0, error: undefined }
-    return afterDelivery(history, { suspects, seed: "seed" }, { maxDeliveries: 36, backoffMillis }).next
+    return afterDelivery(
+      history,
+      { suspects, seed: "seed", recovery: new Recovery() },
+      { maxDeliveries: 36, backoffMillis }
+    ).next
   }
   assert.deepStrictEqual(
     [after(9, 1), after(9, 1, 0), after(4, 2, 0), after(5, 2, 0)],

@@ -17,7 +17,7 @@ it("work that arrives after the grace period is requeued, and its handler does n
     take: () => Effect.delay(Effect.succeed(held), "2 seconds"),
     end: (_, exit) => Effect.sync(() => seen.push(exit._tag))
   }
-  const handler = { idOf: () => "a", run: () => Effect.sync(() => seen.push("ran")), logFailure: () => Effect.void }
+  const handler = { labelOf: () => "a", run: () => Effect.sync(() => seen.push("ran")), logFailure: () => Effect.void }
   const worker = runUntilStopped({ label: "mails", options: { grace: 0 } }, (_, running) =>
     running.repeat([handleNext(leases, handler, running)])
   )
@@ -31,7 +31,7 @@ it("a handler that is interrupted before the stop has reached its slot has not i
     take: () => Effect.succeed(held),
     end: (_, exit) => Effect.sync(() => exits.push(exit))
   }
-  const handler = { idOf: () => "a", run: () => Effect.never, logFailure: () => Effect.void }
+  const handler = { labelOf: () => "a", run: () => Effect.never, logFailure: () => Effect.void }
   // The stop passes through several fibers, and each of them may yield. This slot is interrupted a second late.
   const worker = runUntilStopped({ label: "mails", options: { grace: 0 } }, (_, running) =>
     Effect.andThen(

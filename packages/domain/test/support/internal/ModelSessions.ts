@@ -4,6 +4,7 @@
  * own. It calls the same functions as the real store.
  */
 import * as Cells from "../../../src/core/sessions/SessionCells.ts"
+import { Recovery } from "../../../src/data/leases/Recovery.ts"
 import * as sessionOps from "../../../src/data/sessions/sessionOps.ts"
 import { applyRequest, type ModelStore, type Pending, runOperation } from "./ModelStore.ts"
 
@@ -56,7 +57,7 @@ const removeSession = (store: ModelStore, janitor: Janitor): Janitor => {
 
 /** Sends the next cleanup action. */
 export const runNextCleanup = (store: ModelStore, janitor: Janitor): Janitor => {
-  const { request } = runOperation(store, (tx) => sessionOps.runCleanup(tx, janitor.sid, maxActions))
+  const { request } = runOperation(store, (tx) => sessionOps.runCleanup(tx, janitor.sid, maxActions, new Recovery()))
   if (request.writes.length === 0) return { ...janitor, phase: "over", pending: undefined }
   return { ...janitor, phase: "cleanup", pending: { request, isStale: false } }
 }

@@ -137,5 +137,5 @@ simulate("a recheck whose outcome is unknown is repeated, and does not fail its 
   const unknown = commitUnknown("no response", { client: "a", sequence: 1 })
   let rechecks = 0
   const recheck = Effect.suspend(() => (++rechecks === 1 ? Effect.fail(unknown) : Effect.succeed(0)))
-  expect(yield* batches.run("a", { id: "a" }, () => recheck)).toBe("sent")
+  expect(yield* batches.run("a", { id: "a", attempts: 1 }, () => recheck)).toBe("sent")
 })

@@ -135,6 +135,13 @@ const checkHandlers = Effect.fnUntraced(function* (
   const isBlocking =
     dead.length > 0 && inFlight.length === 0 && !hasBacklog && (yield* isStillFull(context, collection))
   const blocking = isBlocking ? ". It is full, and blocks producers until dead letters are retried or removed" : ""
+  const failing =
+    items.waiting.length + inFlight.length > 0 &&
+    (checkFailing(track, tolerances.item, nowMillis) ?? checkRedeliveries(items, noun))
+  // The dashboard lists the due items of a queue as waiting, but the due tuples of a space as delayed.
+  const isInBackoff = items.delayed.some(
+    ({ dueMillis, failure }) => failure !== undefined && (noun === "tuple" || dueMillis! > nowMillis)
+  )
   return [
     dead.length > 0 &&
       ({
@@ -144,8 +151,7 @@ const checkHandlers = Effect.fnUntraced(function* (
         message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}${blocking}`,
         ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
       } satisfies Finding),
-    items.waiting.length + inFlight.length > 0 &&
-      (checkFailing(track, tolerances.item, nowMillis) ?? checkRedeliveries(items, noun)),
+    failing && isInBackoff ? { ...failing, list: "delayed" } : failing,
     unreadable(context, collection, noun),
     inFlight.length > 0 && checkHanging(track, "handler", nowMillis),
     yield* heldTooLong(context, collection, inFlight, noun)

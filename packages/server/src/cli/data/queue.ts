@@ -10,7 +10,7 @@ import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, NothingThere, target } from "../common.ts"
 import { duration, printPage, reveal, toggle, withDefault } from "../flags.ts"
 import { printValue } from "../output.ts"
-import { deadLetterCommands, listFlags, undeliveredRows } from "./work.ts"
+import { listFlags, undeliveredRows, wantsUndelivered, workCommands } from "./work.ts"
 
 const openQueue = (name: string) => open(name, "DQueue", "DPriorityQueue")
 
@@ -57,16 +57,15 @@ const list = Command.make(
   },
   Effect.fnUntraced(function* ({ json, name, ...which }) {
     const entry = yield* openQueue(name)
-    const { dead, leased, limit } = which
-    const rows =
-      dead || leased
-        ? yield* undeliveredRows(workOfQueue(entry), which)
-        : (yield* entry.handle.values({ limit })).map((value) => ({ value: entry.toJson(value) }))
+    const { limit } = which
+    const rows = wantsUndelivered(which)
+      ? yield* undeliveredRows(workOfQueue(entry), which)
+      : (yield* entry.handle.values({ limit })).map((value) => ({ value: entry.toJson(value) }))
     yield* printPage(json, rows, limit)
   }, inStore)
 ).pipe(Command.withDescription("Prints the waiting items without taking them"))
 
 export const queue = Command.make("queue").pipe(
   Command.withDescription("Offers, takes and lists the items of queues"),
-  Command.withSubcommands([offer, take, list, ...deadLetterCommands(openQueue)])
+  Command.withSubcommands([offer, take, list, ...workCommands(openQueue)])
 )

@@ -14,7 +14,7 @@ import { fromText, name, parse, readable, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
 import { printPage, reveal, toggle } from "../flags.ts"
 import { printLine } from "../output.ts"
-import { deadLetterCommands, type Filter, listFlags, undeliveredRows } from "./work.ts"
+import { type Filter, listFlags, undeliveredRows, wantsUndelivered, workCommands } from "./work.ts"
 
 const allSpaces = Effect.map(readable, (entries) =>
   entries.flatMap((entry) => (entry.kind === "unreadable" && entry.storedKind === "TupleSpace" ? [entry] : []))
@@ -89,13 +89,13 @@ const read = Command.make(
   {
     ...target,
     name,
-    template: fields(`${templateHelp}. Optional with --dead and --leased`, 0),
+    template: fields(`${templateHelp}. Optional with --dead, --delayed and --leased`, 0),
     ...listFlags,
-    limit: Flag.withDescription(listFlags.limit, "Most tuples to print with --dead or --leased"),
+    limit: Flag.withDescription(listFlags.limit, "Most tuples to print with --dead, --delayed or --leased"),
     reveal
   },
   Effect.fnUntraced(function* ({ json, name, reveal, template, ...which }) {
-    if (which.dead || which.leased) {
+    if (wantsUndelivered(which)) {
       const rows = yield* undeliveredRows(yield* openWork(name), which, yield* filterOf(template))
       return yield* printPage(json, rows, which.limit)
     }
@@ -112,5 +112,5 @@ const deadFilter = Argument.mapEffect(fields(`${templateHelp}. Without fields, a
 
 export const tuple = Command.make("tuple").pipe(
   Command.withDescription("Puts, takes and reads the tuples of a space"),
-  Command.withSubcommands([out, take, read, ...deadLetterCommands(openWork, deadFilter)])
+  Command.withSubcommands([out, take, read, ...workCommands(openWork, deadFilter)])
 )

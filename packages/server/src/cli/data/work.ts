@@ -1,6 +1,6 @@
 /**
- * What `weft queue` and `weft tuple` share: the lists of leased work and of dead letters, and the commands that retry
- * and remove dead letters.
+ * What `weft queue` and `weft tuple` share: the lists of leased, delayed and dead work, and the commands that retry and
+ * remove it.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -9,15 +9,17 @@ import type * as CliError from "effect/cli/CliError"
 import * as Command from "effect/cli/Command"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
+import { dateOf } from "../../admin/columns.ts"
 import type { Read } from "../../admin/Viewer.ts"
 import { type InFlight, type Listed, withHolders, type Work } from "../../admin/work.ts"
 import { name } from "../collections.ts"
-import { onStore, refuse, showStoreError, target } from "../common.ts"
+import { inStore, onStore, refuse, showStoreError, target } from "../common.ts"
 import { limit, noteLimit, reveal, toggle } from "../flags.ts"
 import { printRows } from "../output.ts"
 
 export const listFlags = {
   dead: toggle("dead", "Lists dead letters, which failed too often, each with its last error"),
+  delayed: toggle("delayed", "Lists what waits for a backoff or a delay, each with its time and its last error"),
   leased: toggle("leased", "Lists what handlers hold now, each with its process"),
   limit
 }
@@ -52,19 +54,28 @@ const search = Effect.fnUntraced(function* <A>(
 const searchDead = ({ handle }: Letters, isWanted: (each: Listed) => boolean, limit: number) =>
   search<Listed>((limit, last) => handle.deadLetters({ limit, after: last?.stamp }), isWanted, limit)
 
-/** Returns the rows for `--dead` or `--leased`. Includes unreadable values, because they may match. */
+type Lists = Readonly<Record<"dead" | "delayed" | "leased", boolean>>
+
+/** Whether the flags ask for one of the lists of `undeliveredRows`. */
+export const wantsUndelivered = ({ dead, delayed, leased }: Lists): boolean => dead || delayed || leased
+
+/** Returns the rows for `--dead`, `--delayed` or `--leased`. Includes unreadable values, because they may match. */
 export const undeliveredRows = Effect.fnUntraced(function* (
   work: Work,
-  { dead, leased, limit }: { readonly dead: boolean; readonly leased: boolean; readonly limit: number },
+  { dead, delayed, leased, limit }: Lists & { readonly limit: number },
   filter: Filter = () => true
 ) {
-  if (dead && leased) return yield* refuse("Give --dead or --leased, not both.")
+  if ([dead, delayed, leased].filter(Boolean).length > 1)
+    return yield* refuse("Give only one of --dead, --delayed and --leased.")
   const mayMatch = ({ value }: Listed) => Option.isNone(value) || filter(work.toJson(value.value))
+  const searchCells = (list: Work["inFlight"]) =>
+    search<InFlight>((limit, last) => list(limit, last?.key), mayMatch, limit)
   const found: ReadonlyArray<Listed> = dead
     ? yield* searchDead(work, mayMatch, limit)
-    : yield* withHolders(yield* search<InFlight>((limit, last) => work.inFlight(limit, last?.key), mayMatch, limit))
-  return found.map(({ deliveries, failure, holder, unreadable, value }) => ({
+    : yield* delayed ? searchCells(work.delayed) : Effect.flatMap(searchCells(work.inFlight), withHolders)
+  return found.map(({ deliveries, dueMillis, failure, holder, unreadable, value }) => ({
     holder,
+    due: dueMillis === undefined ? undefined : dateOf(dueMillis),
     deliveries,
     failure,
     value: Option.getOrUndefined(Option.map(value, work.toJson)),
@@ -82,8 +93,11 @@ const selectDead = Effect.fnUntraced(function* (work: Letters, limit: number, fi
   return found.map(({ stamp }) => stamp)
 })
 
-/** Makes the commands `retry` and `remove-dead`. With `filter`, they have an argument that selects dead letters. */
-export const deadLetterCommands = (
+/**
+ * Makes the commands `retry`, `remove-dead` and `retry-delayed`. With `filter`, the first two have an argument that
+ * selects dead letters.
+ */
+export const workCommands = (
   open: (name: string) => Effect.Effect<Letters, CliError.UserError | StoreError, Store>,
   filter?: Argument.Argument<Filter | undefined>
 ) => {
@@ -100,7 +114,16 @@ export const deadLetterCommands = (
         yield* noteLimit(limit, count)
       }, showStoreError)
     ).pipe(Command.withDescription(help))
+  const retryDelayed = Command.make(
+    "retry-delayed",
+    { ...target, name },
+    Effect.fnUntraced(function* ({ json, name }) {
+      const { handle } = yield* open(name)
+      yield* printRows(json, [{ retried: yield* handle.retryDelayed() }])
+    }, inStore)
+  ).pipe(Command.withDescription("Ends the backoffs of all that has failed or crashed, so that it starts now"))
   return [
+    retryDelayed,
     command("retry", "retryDeadLetters", "retried", "Requeues dead letters"),
     command("remove-dead", "removeDeadLetters", "removed", "Deletes dead letters permanently, oldest first")
   ]

@@ -98,7 +98,9 @@ export const Section = Struct({
   /** Whether the counting has stopped at `count`. */
   hasMore: optional(Flag),
   /** What the caller may do with a row. */
-  actions: List(RowAction)
+  actions: List(RowAction),
+  /** Only for delayed items and tuples: whether the caller may end their backoffs. */
+  mayRetryDelayed: optional(Flag)
 })
 export type Section = typeof Section.Type
 

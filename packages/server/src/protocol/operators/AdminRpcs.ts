@@ -183,6 +183,8 @@ export class AdminRpcs extends RpcGroup.make(
     { collection, section: Schema.String, id, action: Responses.RowAction },
     Schema.Boolean
   ),
+  /** Ends the backoffs of a queue or a tuple space, and returns their number. */
+  rpcWithPayload("Admin.retryDelayed", { collection }, Schema.Number),
   rpcWithPayload("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a

@@ -30,8 +30,9 @@ import * as Worker from "effect/workers/Worker"
 import type { WorkerError } from "effect/workers/WorkerError"
 import * as WorkerRunner from "effect/workers/WorkerRunner"
 import { inMillis } from "../../../backend/input/durations.ts"
-import { type NoPromise, withoutPromise } from "../../../backend/input/promises.ts"
+import type { NoPromise } from "../../../backend/input/promises.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
+import { asHandler, attemptAnnotations } from "../../../data/leases/asHandler.ts"
 import { describeCause, messageOf, RemoteFailure } from "../../../data/leases/describeCause.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
@@ -250,7 +251,7 @@ const methodsOf = <C>(
 export const serve = <A, B, C, E, R, B2 extends B = B>(
   queue: DJobs<A, B, any, any, C>,
   run: (value: A, run: ThreadRun<never, C>) => Effect.Effect<B2, E, R> & NoPromise<B2>
-): Effect.Effect<void, WorkerError, R | WorkerRunner.WorkerRunnerPlatform> => {
+): Effect.Effect<void, WorkerError, Exclude<R, Scope.Scope> | WorkerRunner.WorkerRunnerPlatform> => {
   const definition = Definition.ofHandler(queue.name, run, callSite())
   return Effect.gen(function* () {
     const codecs = codecsOf(queue)
@@ -285,7 +286,7 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
           scheduledMillis,
           ...methodsOf<C>(call, codecs.checkpoint)
         })
-        const result = yield* withoutPromise("handler", handled)
+        const result = yield* asHandler(handled, attemptAnnotations(name, job))
         const json = codecs.result && (yield* Schema.encodeEffect(codecs.result)(result))
         return { _tag: "Succeeded", result: json } satisfies Outcome
       })

@@ -444,7 +444,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   }) => Effect.Effect<ReadonlyArray<JobSchedule<A>>, StoreError, R>
   /**
    * Runs jobs until you interrupt it. If a handler fails, its job is retried, and the worker continues. A handler may
-   * run twice for one job, for example after its process has died. See `Run.complete` for exactly-once results.
+   * run twice for one job, for example after its process has died. See `Run.complete` for exactly-once results. Each
+   * call of `handler` has its own Scope, which closes before the outcome is stored.
    *
    * - Errors: `InvalidInput` for an invalid `concurrency` or `grace`.
    * - Conflicts: none with other workers, because the store decides each take. With `maxActive` or `rateLimit`, their
@@ -473,7 +474,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly worker: <E, R2, B2 extends B = B>(
     handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2> & NoPromise<B2>,
     options?: WorkerOptions
-  ) => Effect.Effect<never, StoreError, R | R2>
+  ) => Effect.Effect<never, StoreError, R | Exclude<R2, Scope.Scope>>
   /**
    * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same
    * order. If the call fails, or returns a different number of outcomes, each of its jobs has failed.
@@ -488,7 +489,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   readonly batchWorker: <E, R2, B2 extends B = B>(
     handler: BatchHandler<A, B2, Run<B, R, C>, E, R2>,
     options: BatchOptions
-  ) => Effect.Effect<never, StoreError, R | R2>
+  ) => Effect.Effect<never, StoreError, R | Exclude<R2, Scope.Scope>>
   /**
    * Waits for one job, and runs it. Returns the handler's result once the store has confirmed the end of the run.
    *
@@ -520,7 +521,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    */
   readonly process: <B2 extends B, E, R2>(
     handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2> & NoPromise<B2>
-  ) => Effect.Effect<B2, E | LeaseLost | JobTimedOut | StoreError, R | R2>
+  ) => Effect.Effect<B2, E | LeaseLost | JobTimedOut | StoreError, R | Exclude<R2, Scope.Scope>>
   /**
    * Returns the newest job with an id, or `None` if there is none. `View.make(jobs.get(id))` follows it.
    *

@@ -20,9 +20,10 @@ import * as Latch from "effect/Latch"
 import { inMillis } from "../../../backend/input/durations.ts"
 import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
-import { isPromise, returnedPromise, withoutPromise } from "../../../backend/input/promises.ts"
+import { isPromise, returnedPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { monotonicMillis } from "../../../backend/time/StoreClock.ts"
+import { asHandler, batchAnnotations, type NamedAttempt } from "../../../data/leases/asHandler.ts"
 import { inTimeSlices } from "../../../data/sessions/TimeSlices.ts"
 import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.ts"
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
@@ -89,7 +90,7 @@ const outcomeAt = <B>(exit: Exit.Exit<ReadonlyArray<Exit.Exit<B, unknown>>, unkn
   return Exit.isSuccess(outcome) && isPromise(outcome.value) ? returnedPromise.handler() : outcome
 }
 
-export class Batches<A, B, Run extends { readonly id: string }> {
+export class Batches<A, B, Run extends NamedAttempt> {
   /**
    * Limits how many jobs the worker takes. A *gathered* job, which waits for a call, holds one permit. A call holds
    * `size` permits, even if it is not full.
@@ -109,7 +110,7 @@ export class Batches<A, B, Run extends { readonly id: string }> {
 
   /** Fails with `InvalidInput` for a bad option. The calls get the services of the caller. */
   static readonly make = Effect.fnUntraced(
-    function* <A, B, Run extends { readonly id: string }>(
+    function* <A, B, Run extends NamedAttempt>(
       observer: RunObserver,
       definition: Definition,
       handler: BatchHandler<A, B, Run, unknown, any>,
@@ -126,11 +127,14 @@ export class Batches<A, B, Run extends { readonly id: string }> {
         catch: (error) => error as StoreError
       })
       const waitMillis = yield* inMillis("The wait of a batch", wait)
-      const observed: typeof handler = (jobs) =>
-        observer.observeBatch(
-          jobs.length,
-          definition.around(Effect.suspend(() => withoutPromise("handler", handler(jobs))))
+      const observed: typeof handler = (jobs) => {
+        const annotations = batchAnnotations(
+          observer.queue,
+          jobs.map(({ run }) => run)
         )
+        const call = Effect.suspend(() => asHandler(handler(jobs), annotations))
+        return observer.observeBatch(jobs.length, definition.around(call))
+      }
       return new Batches(observed, { ...counts, waitMillis }, yield* Effect.context<any>())
     },
     (made, observer) => logOnFailure(observer.label, made)

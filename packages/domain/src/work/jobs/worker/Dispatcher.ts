@@ -575,7 +575,7 @@ export class Dispatcher<A, B> {
   private start(job: ActiveJob<A>): void {
     const handler = this.tracked(this.queue.handler(job))
     const fiber = this.forkUnder(job.session)(handler) as Fiber.Fiber<B, unknown>
-    this.running.set(fiber, job.id)
+    this.running.set(fiber, job.label)
     const unsubscribe = job.session.whenLost(() => fiber.interruptUnsafe())
     fiber.addObserver((exit) => {
       unsubscribe()

@@ -195,7 +195,10 @@ export class OnDead<A> {
     )
     const options = { store: base.store, label: `${base.name}.onDead`, timeout: timeoutMillis }
     const handled = this.definition.around(transactWith(Effect.asVoid(body), options))
-    return Effect.catchCause(handled, (cause) => this.backOff(death, cause))
+    return Effect.annotateLogs(
+      Effect.catchCause(handled, (cause) => this.backOff(death, cause)),
+      { queue: base.name, job: death.job.id }
+    )
   }
 
   private backOff(death: Death, cause: Cause.Cause<unknown>): Effect.Effect<void, StoreError, any> {
