@@ -5,7 +5,7 @@
 import { appendFileSync } from "node:fs"
 import { isMainThread, threadId } from "node:worker_threads"
 import * as NodeWorkerRunner from "@effect/platform-node/NodeWorkerRunner"
-import { Effect, Option, References, Schema, type Scope } from "effect"
+import { Effect, Option, References, Schedule, Schema, type Scope } from "effect"
 import { DJobs, JobThreads, type StoreError } from "@weft/domain"
 
 export class TooLarge extends Schema.TaggedError<TooLarge>()("TooLarge", { bytes: Schema.BigInt }) {}
@@ -26,7 +26,8 @@ export const orders = DJobs.make("orders", {
   value: Order,
   result: Schema.Struct({ thread: Schema.Int, amount: Schema.optional(Schema.BigInt) }),
   error: TooLarge,
-  checkpoint: Schema.BigInt
+  checkpoint: Schema.BigInt,
+  retry: Schedule.while(Schedule.spaced("1 day"), ({ input }) => !(input instanceof TypeError))
 })
 
 function computeForever(): never {

@@ -39,8 +39,9 @@ it.live("values, results, checkpoints and errors keep their types, and one threa
         yield* orders.add({ _tag: "Fail" }, { id: "typed", ...once })
         expect(yield* Effect.flip(next)).toBeInstanceOf(TooLarge)
         expect(Option.getOrThrow((yield* orders.failures("typed"))[0]!.error).bytes).toBe(2n ** 70n)
-        yield* orders.add({ _tag: "Throw" }, { id: "bug", ...once })
+        yield* orders.add({ _tag: "Throw" }, { id: "bug" })
         yield* Effect.exit(next)
+        expect((yield* jobOf("bug")).state).toBe("dead")
         expect(yield* orders.failures("bug")).toMatchObject([
           { message: "TypeError: no template", cause: expect.stringContaining("renderTemplate") }
         ])

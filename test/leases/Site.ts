@@ -117,19 +117,20 @@ export class Site {
   readonly kind: Kind
   /** The local handle of the server's release. */
   readonly work: any
+  network!: Network
   private readonly release: Release
   private readonly column: Column
   private readonly sim = Sim.make({ idleIterations: 1 })
   private readonly store = MemoryBackend.make()
   private stalledUntil = 0
   private world!: World
-  private network!: Network
   private operator!: Effect.Success<ReturnType<typeof open>>
 
-  constructor(column: Column, options: Options) {
+  /** `work` replaces the handle that `options` would give. */
+  constructor(column: Column, options: Options, work?: unknown) {
     this.column = column
     this.kind = column.side === "LocalTupleSpace" ? localTuples : kinds[column.kind]
-    this.release = releaseFor(column, options)
+    this.release = work === undefined ? releaseFor(column, options) : releaseOf(work)
     this.work = this.release.work
   }
 

@@ -47,7 +47,7 @@ import type { DRef } from "@weft/domain/DRef"
 import type { DSet } from "@weft/domain/DSet"
 import type { DTopic } from "@weft/domain/DTopic"
 import type { StoreKey } from "@weft/domain/unstable"
-import type { SchemaHint, Tool, TupleHint } from "@weft/domain/internal/client"
+import type { Retry, SchemaHint, Tool, TupleHint } from "@weft/domain/internal/client"
 import type * as Lock from "@weft/domain/Lock"
 import type * as Tx from "@weft/domain/Tx"
 import type { TupleSpace } from "@weft/tuplespace/TupleSpace"
@@ -298,12 +298,13 @@ export const topic = <const O extends OfValues>(name: string, options: O): Decla
   return collection(topicKind, name, options, { value: options.value })
 }
 
-/** Declares a `DJobs`. */
+/** Declares a `DJobs`. With `retry`, a client's worker decides on retries itself, by the original error. */
 export const jobs = <
   const O extends OfValues & {
     readonly result?: (Schema.Constraint & SchemaHint) | undefined
     readonly error?: (Schema.Constraint & SchemaHint) | undefined
     readonly checkpoint?: (Schema.Constraint & SchemaHint) | undefined
+    readonly retry?: Retry<any> | undefined
   }
 >(
   name: string,
@@ -313,8 +314,8 @@ export const jobs = <
   O
 > => {
   checkOptionNames("jobs", options, jobsOptionNames)
-  const { checkpoint, error, result, value } = options
-  return collection(jobsKind, name, options, { value, result, error, checkpoint })
+  const { checkpoint, error, result, retry, value } = options
+  return collection(jobsKind, name, options, { value, result, error, checkpoint, retry })
 }
 
 /** Options for `Api.tupleSpace`. */

@@ -17,6 +17,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Iterable from "effect/Iterable"
 import {
+  type Decision,
   fitIntoExchange,
   type Restore,
   retryUnreadableMillis,
@@ -86,6 +87,9 @@ export interface Grant extends Readonly<Response["taken"][number]> {
   readonly release: () => void
 }
 
+/** Runs the retry schedule that this client has for a job. */
+type Decide = (cause: Cause.Cause<unknown>) => Effect.Effect<Decision>
+
 export interface Ending<B> {
   readonly grant: Grant
   readonly end: End<B>
@@ -93,6 +97,7 @@ export interface Ending<B> {
   readonly json: unknown
   /** The name of the process, for the failure that replaces a refused result. */
   readonly worker: string | undefined
+  readonly decide: Decide | undefined
   /** Fails only for `acknowledge`. */
   readonly outcome: Deferred.Deferred<Outcome, StoreError>
 }
@@ -100,6 +105,9 @@ export interface Ending<B> {
 /** The caller that ends a lease. */
 interface Ender {
   readonly worker?: string | undefined
+  readonly decide?: Decide | undefined
+  /** Why the handler has failed. */
+  readonly cause?: Cause.Cause<unknown> | undefined
   readonly isAlone?: boolean
   /** The context for an acknowledgement that is sent alone. */
   readonly context?: Context.Context<never>
@@ -224,18 +232,30 @@ export class Exchanger<A, B> {
   }
 
   /** Begins to end a lease. */
-  end(rpc: "acknowledge" | "end", grant: Grant, end: End<B>, { context, isAlone, worker }: Ender = {}): Ending<B> {
+  end(rpc: "acknowledge" | "end", grant: Grant, end: End<B>, ender: Ender = {}): Ending<B> {
+    const { cause, context, decide, isAlone, worker } = ender
     const json = encodeEnd(this.calls.schemas, end)
-    const ending = { grant, end, json, worker, outcome: Deferred.makeUnsafe<Outcome, StoreError>() }
+    const ending = { grant, end, json, worker, decide, outcome: Deferred.makeUnsafe<Outcome, StoreError>() }
     if (this.session.isLost()) resolve(ending, "lost")
-    // A failure runs the application's retry Schedule, which may be slow. And its slot would take the same item again.
-    else if (json === undefined || isAlone === true || end._tag === "Failed")
-      this.start("alone", [ending], [], rpc, context)
+    else if (end._tag === "Failed") this.sendFailure(ending, cause!)
+    else if (json === undefined || isAlone === true) this.start("alone", [ending], [], rpc, context)
     else {
       this.unsent[rpc].push(ending)
       this.flushSoon()
     }
     return ending
+  }
+
+  /**
+   * A failure is sent alone, because a retry schedule may be slow, here or on the server. Its slot would also take the
+   * same item again. Until the schedule has decided, that slot waits as it does for the response.
+   */
+  private sendFailure(ending: Ending<B>, cause: Cause.Cause<unknown>): void {
+    if (ending.decide === undefined) return this.start("alone", [ending], [])
+    this.fork(this.session.run(ending.decide(cause))).addObserver((decided) => {
+      const end = { ...ending.end, decision: Exit.isSuccess(decided) ? decided.value : undefined }
+      this.start("alone", [{ ...ending, end, json: encodeEnd(this.calls.schemas, end) }], [])
+    })
   }
 
   /** Waits some seconds for the outcome of an `end`, and then leaves the retries to the background. */
@@ -493,9 +513,11 @@ export class Exchanger<A, B> {
   /** A result that can't be sent or stored becomes a failure of its run. Such an error is sent again as text only. */
   private replaceRefused(ending: Ending<B>, refusal: unknown): void {
     const { end, worker } = ending
-    const sendInstead = (other: End<B>) => this.start("alone", [{ ...ending, end: other, json: undefined }], [])
-    if (end._tag === "Succeeded") return sendInstead(encodeExit<B>(Exit.fail(refusal), worker))
-    if (end._tag === "Failed" && end.error !== undefined) return sendInstead({ ...end, error: undefined })
+    const replaced = (other: End<B>) => ({ ...ending, end: other, json: undefined })
+    if (end._tag === "Succeeded")
+      return this.sendFailure(replaced(encodeExit<B>(Exit.fail(refusal), worker)), Cause.fail(refusal))
+    if (end._tag === "Failed" && end.error !== undefined)
+      return this.start("alone", [replaced({ ...end, error: undefined })], [])
     this.session.end(`a release failed: ${String(refusal)}`)
     resolve(ending, "lost")
   }

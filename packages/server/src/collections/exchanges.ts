@@ -13,7 +13,14 @@ import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { type Exchange, type Exchanged, JsonCodec } from "@weft/domain/internal"
-import { closedWithoutDone, describeCause, messageOf, RemoteFailure, shorten } from "@weft/domain/internal/client"
+import {
+  closedWithoutDone,
+  Decided,
+  describeCause,
+  messageOf,
+  RemoteFailure,
+  shorten
+} from "@weft/domain/internal/client"
 import { isTransient, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { copyOf } from "../client/calls/copyOf.ts"
@@ -39,11 +46,12 @@ export const leasing = { runs: "standalone", permission: "write" } as const
 export const schemaDigestField = { schemaDigest: omittable(Schema.Int) }
 
 /**
- * How a client sends the error of a handler. The server needs it for the queue's retry schedule. The schedule gets the
- * error itself if the queue has a Schema for it. Otherwise it gets an `Error` with this `name`, `tag` and `message`, or
- * only the message. `failure` is the description of the failure that the store keeps.
+ * How a client sends the error of a handler. `failure` is the description that the store keeps. `decision` is that of
+ * the client's retry schedule for a job. Without it, the server's schedule runs. That gets the error itself if the queue
+ * has a Schema for it. Otherwise it gets an `Error` with this `name`, `tag` and `message`, or only the message.
  */
 const failureFields = {
+  decision: omittable(Schema.Union([Schema.Finite.check(Schema.isGreaterThanOrEqualTo(0)), Schema.Literal("dead")])),
   name: omittable(Schema.String),
   tag: omittable(Schema.String),
   message: Schema.String,
@@ -85,9 +93,10 @@ export const encodeExit = <B>(
     failure: { message: text, cause: describeCause(cause), worker },
     error: cause.reasons.filter(Cause.isFailReason).find(({ error }) => isTyped?.(error))?.error
   } as const
-  return error instanceof Error && text.startsWith(error.name)
-    ? { ...failed, name: error.name, message: text.slice(error.name.length + 2) }
-    : { ...failed, message: text }
+  if (error instanceof Error && text.startsWith(error.name))
+    return { ...failed, name: error.name, message: text.slice(error.name.length + 2) }
+  // If an object became a string, the server could not notice that its schedule asks for a lost field.
+  return { ...failed, name: Predicate.isObject(error) ? (failed.tag ?? "Error") : undefined, message: text }
 }
 
 /** Converts the end that a client has sent into the exit of its handler. `undefined` if the take is to be undone. */
@@ -95,9 +104,11 @@ const decodeExit = <B>(end: End<B>): Exit.Exit<B, unknown> | undefined => {
   if (end._tag === "Cancelled") return undefined
   if (end._tag === "WithoutDone") return closedWithoutDone
   if (end._tag !== "Failed") return end._tag === "Succeeded" ? Exit.succeed(end.result) : Exit.interrupt()
-  const { message, tag, name = tag } = end
+  const { decision, message, tag, name = tag } = end
   const error = end.error ?? (name === undefined ? message : Object.assign(new Error(message), { name, _tag: tag }))
-  return Exit.failCause(Cause.annotate(Cause.fail(error), Context.make(RemoteFailure, end.failure)))
+  const described = Context.make(RemoteFailure, end.failure)
+  const all = decision === undefined ? described : Context.add(described, Decided, { decision, error })
+  return Exit.failCause(Cause.annotate(Cause.fail(error), all))
 }
 
 /** The Schemas of a collection's leases: of an item, and of the end of its handler. */

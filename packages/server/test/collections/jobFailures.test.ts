@@ -63,7 +63,7 @@ it("a failure in a client's handler is stored with its cause, and has events and
   ))
 
 it.each(["process", "worker"] as const)(
-  "for a client's %s, the server picks the retry Schedule by job name, and runs onDead",
+  "for a client's %s, the retry Schedule is picked by job name, and the server runs onDead",
   (how) =>
     run(
       Effect.gen(function* () {

@@ -11,7 +11,7 @@ type Times = { readonly failures: number; readonly firstFailed: number; readonly
 
 /** Returns the backoff in a process that has not seen the job before. */
 const backoffAfter = (schedule: Schedule.Schedule<unknown>, error: unknown, times: Times) =>
-  new Backoffs(schedule).after({ id: "job", value: Option.some(0), run: "run", error, ...times })
+  new Backoffs("q", schedule).after({ id: "job", value: Option.some(0), run: "run", series: 0, error, ...times })
 
 const failures = (count: number) => ({ failures: count, firstFailed: 0, now: count * 1_000 })
 
@@ -31,6 +31,7 @@ it("the Schedule steps once per failure, and failures in other processes are rep
   const logged: Array<unknown> = []
   let steps = 0
   const backoffs = new Backoffs(
+    "q",
     Schedule.tap(Schedule.exponential(1), ({ attempt }) =>
       Effect.suspend(() => {
         steps++
@@ -38,8 +39,8 @@ it("the Schedule steps once per failure, and failures in other processes are rep
       })
     )
   )
-  const after = (count: number, run = `run ${count}`, firstFailed = 0) =>
-    backoffs.after({ id: "job", value: Option.some(0), run, error: "no", ...failures(count), firstFailed })
+  const after = (count: number, run = `run ${count}`, series = 0) =>
+    backoffs.after({ id: "job", value: Option.some(0), run, error: "no", ...failures(count), series })
   return Effect.gen(function* () {
     expect([yield* after(1), yield* after(2), yield* after(2), yield* after(5)]).toEqual([1, 2, 2, 16])
     expect([steps, logged.flat()]).toEqual([5, [1, 2, 5]])
@@ -50,7 +51,14 @@ it("the Schedule steps once per failure, and failures in other processes are rep
 
 it("the default schedule replaces one that depends on the job's value, if that value can't be read", () => {
   const after = (value: Option.Option<number>) =>
-    new Backoffs<number>(Schedule.spaced).after({ id: "job", value, run: "run", error: "no", ...failures(1) })
+    new Backoffs<number>("q", Schedule.spaced).after({
+      id: "job",
+      value,
+      run: "run",
+      series: 0,
+      error: "no",
+      ...failures(1)
+    })
   return Effect.gen(function* () {
     expect([yield* after(Option.some(7)), yield* after(Option.none())]).toEqual([7, aboutOneSecond])
   }).pipe(Effect.runPromise)

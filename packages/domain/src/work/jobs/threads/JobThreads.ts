@@ -33,11 +33,14 @@ import { inMillis } from "../../../backend/input/durations.ts"
 import type { NoPromise } from "../../../backend/input/promises.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import { asHandler, attemptAnnotations } from "../../../data/leases/asHandler.ts"
+import * as Description from "../../../data/collections/base/Description.ts"
 import { describeCause, messageOf, RemoteFailure } from "../../../data/leases/describeCause.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { finiteMillis, invalidJobInput } from "../stored/newJob.ts"
 import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 import type { DJobs, Run } from "../types/JobTypes.ts"
+import { Backoffs, type Job, type Retry } from "../worker/Backoffs.ts"
+import { type Attempt, attemptKey, Decided, sendable, type WithAttempt } from "../worker/decisions.ts"
 import { type Call, codecsOf, type Outcome, type FromThread, type Json, type ToThread } from "./messages.ts"
 import { callSite, Definition } from "../../../stm/interop/Definition.ts"
 
@@ -88,7 +91,7 @@ const crashed = (error: WorkerError): Effect.Effect<never, WorkerError> => {
 /** Does what a thread has asked for. Returns the JSON of the response, if there is one. */
 const handleCall = <R>(
   call: Call,
-  run: ThreadRun<R, any>,
+  run: ThreadRun<R, any> & WithAttempt,
   checkpoints: Json
 ): Effect.Effect<unknown, LeaseLost | StoreError, R> => {
   switch (call._tag) {
@@ -98,6 +101,8 @@ const handleCall = <R>(
       return run.postpone(call.delayMillis)
     case "Check":
       return run.check
+    case "Attempt":
+      return run[attemptKey]?.attempt() ?? Effect.void
     case "SaveCheckpoint":
       return Effect.flatMap(decode(checkpoints, call.checkpoint), run.saveCheckpoint)
     case "Checkpoint":
@@ -135,7 +140,8 @@ const runIn = Effect.fnUntraced(function* <R>(
  * one second for its finalizers (`Worker.CloseTimeout`), and is then stopped by force, even in an endless loop.
  *
  * The handler fails with the errors that match the queue's `error` Schema, and with `WorkerError` if its thread has
- * crashed. Any other error in the thread becomes a defect with the same name and message.
+ * crashed. Any other error in the thread becomes a defect with the same name and message. The queue's `retry` runs in
+ * the thread, so it gets the original error.
  */
 export const handler = <A, B, F, C>(
   queue: DJobs<A, B, any, F, C>
@@ -182,12 +188,15 @@ export const handler = <A, B, F, C>(
         : Fiber.interrupt(thread.fiber)
     const resultOf = (outcome: Outcome): Effect.Effect<B, F> => {
       if (outcome._tag === "Succeeded") return decode(codecs.result ?? Schema.Any, outcome.result)
-      const { cause, error, message, name } = outcome
+      const { cause, decided, error, message, name } = outcome
       const annotation = Context.make(RemoteFailure, { message, cause })
       const defect = Object.assign(new Error(message.replace(`${name}: `, "")), { name, stack: cause })
       return Effect.flatMap(
         error === undefined ? Effect.succeed(Cause.die(defect)) : Effect.map(decode(codecs.error, error), Cause.fail),
-        (own: Cause.Cause<F>) => Effect.failCause(Cause.annotate(own, annotation))
+        (own: Cause.Cause<F>) => {
+          const all = decided && Context.add(annotation, Decided, { ...decided, error: Cause.squash(own) })
+          return Effect.failCause(Cause.annotate(own, all ?? annotation))
+        }
       )
     }
     return (value, run) =>
@@ -204,7 +213,9 @@ const decode = (codec: Json, json: unknown) => Effect.orDie(Schema.decodeEffect(
 
 const encode = (codec: Json, value: unknown) => Effect.orDie(Schema.encodeEffect(codec)(value))
 
-const outcomeOf = (errors: Json, cause: Cause.Cause<unknown>): Effect.Effect<Outcome> => {
+type Failed = Extract<Outcome, { _tag: "Failed" }>
+
+const outcomeOf = (errors: Json, cause: Cause.Cause<unknown>, decided: Failed["decided"]): Effect.Effect<Outcome> => {
   const error = Cause.squash(cause)
   const typed = Cause.hasFails(cause) ? Effect.option(Schema.encodeEffect(errors)(error)) : Effect.succeedNone
   return Effect.map(typed, (json) => ({
@@ -212,15 +223,34 @@ const outcomeOf = (errors: Json, cause: Cause.Cause<unknown>): Effect.Effect<Out
     error: Option.getOrUndefined(json),
     name: error instanceof Error ? error.name : "Error",
     message: messageOf(cause),
-    cause: describeCause(cause)
+    cause: describeCause(cause),
+    decided
   }))
 }
 
 type Reply = Extract<ToThread, { _tag: "Reply" }>
 
+type CallWorker = (request: Call) => Effect.Effect<unknown, LeaseLost | StoreError>
+
+/** Returns a function that runs the queue's `retry` in this thread. Without one, the worker's process decides. */
+const deciderOf = <A>(queue: { readonly name: string }) => {
+  const retry = Description.of(queue)?.retry as Retry<A> | undefined
+  const backoffs = retry && new Backoffs(queue.name, retry)
+  let failures = 0
+  return Effect.fnUntraced(function* (job: Job<A>, call: CallWorker, cause: Cause.Cause<unknown>) {
+    if (backoffs === undefined || Option.isNone(job.value)) return undefined
+    // A `ThreadRun` that no worker has made has no attempt.
+    const attempt = (yield* Effect.orDie(call({ _tag: "Attempt" }))) as Attempt | undefined
+    if (attempt === undefined) return undefined
+    // A handler may call the thread several times in one run, and each error needs its own decision.
+    const decision = yield* backoffs.decide(job, { ...attempt, run: String(++failures) }, cause)
+    return { decision: sendable(decision), run: attempt.run }
+  })
+}
+
 /** Makes the methods of a `ThreadRun`, which ask the worker's process. */
 const methodsOf = <C>(
-  call: (request: Call) => Effect.Effect<unknown, LeaseLost | StoreError>,
+  call: CallWorker,
   checkpoints: Json
 ): Omit<ThreadRun<never, C>, "attempts" | "id" | "idempotencyKey" | "name" | "queue" | "scheduledMillis"> => ({
   progress: (progress) =>
@@ -257,11 +287,13 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
     const codecs = codecsOf(queue)
     const runner = yield* (yield* WorkerRunner.WorkerRunnerPlatform).start<FromThread, ToThread>()
     const replies = new Map<number, Deferred.Deferred<Reply>>()
+    const decide = deciderOf<A>(queue)
     let calls = 0
     const runJob = (port: number, job: Extract<ToThread, { _tag: "Run" }>) => {
       const { attempts, id, queue: name, scheduledMillis, value } = job
       let hasEnded = false
-      const call = (request: Call): Effect.Effect<unknown, LeaseLost | StoreError> =>
+      let decoded = Option.none<A>()
+      const call: CallWorker = (request) =>
         Effect.gen(function* () {
           // A fiber that has outlived its handler would otherwise change the next job of this thread.
           if (hasEnded)
@@ -277,7 +309,8 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
       const succeeded = Effect.gen(function* () {
         if (name !== queue.name)
           return yield* Effect.die(new Error(`This thread serves the job queue "${queue.name}", and not "${name}"`))
-        const handled = run(yield* decode(codecs.value, value), {
+        decoded = Option.some(yield* decode(codecs.value, value))
+        const handled = run(Option.getOrThrow(decoded), {
           queue: name,
           id,
           idempotencyKey: job.idempotencyKey,
@@ -290,13 +323,14 @@ export const serve = <A, B, C, E, R, B2 extends B = B>(
         const json = codecs.result && (yield* Schema.encodeEffect(codecs.result)(result))
         return { _tag: "Succeeded", result: json } satisfies Outcome
       })
-      return Effect.flatMap(
-        Effect.catchCause(definition.around(succeeded), (cause) => outcomeOf(codecs.error, cause)),
-        (outcome) => {
-          hasEnded = true
-          return runner.send(port, outcome)
-        }
-      )
+      const failed = (cause: Cause.Cause<unknown>) =>
+        Effect.flatMap(decide({ id, name: job.name, value: decoded }, call, cause), (decided) =>
+          outcomeOf(codecs.error, cause, decided)
+        )
+      return Effect.flatMap(Effect.catchCause(definition.around(succeeded), failed), (outcome) => {
+        hasEnded = true
+        return runner.send(port, outcome)
+      })
     }
     yield* runner.run((port, message) => {
       if (message._tag === "Run") return runJob(port, message)

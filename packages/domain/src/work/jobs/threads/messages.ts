@@ -5,6 +5,7 @@
 import * as Schema from "effect/Schema"
 import * as Description from "../../../data/collections/base/Description.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
+import type { Decision } from "../worker/decisions.ts"
 
 /** A thread runs one job at a time. It gets a `Reply` for each of its calls. */
 export type ToThread =
@@ -20,12 +21,12 @@ export type ToThread =
     }
   | { readonly _tag: "Reply"; readonly call: number; readonly value?: unknown; readonly error?: unknown }
 
-/** A method of `Run` that a handler has called. */
+/** A method of `Run` that a handler has called. `Attempt` asks for what the retry schedule needs (`decisions.ts`). */
 export type Call =
   | { readonly _tag: "Progress"; readonly progress: Schema.Json }
   | { readonly _tag: "Postpone"; readonly delayMillis: number }
   | { readonly _tag: "SaveCheckpoint"; readonly checkpoint: unknown }
-  | { readonly _tag: "Checkpoint" | "Check" }
+  | { readonly _tag: "Checkpoint" | "Check" | "Attempt" }
 
 /** How a handler has ended. `error` is there if it matches the queue's `error` Schema. */
 export type Outcome =
@@ -37,6 +38,7 @@ export type Outcome =
       readonly message: string
       /** The whole `Cause` as text, with the stacks of the thread. */
       readonly cause: string
+      readonly decided: { readonly decision: Decision; readonly run: string } | undefined
     }
 
 export type FromThread = Outcome | (Call & { readonly call: number })

@@ -3,14 +3,17 @@
  *
  * The state of a `Schedule` is a closure, so no store can keep it. A process keeps that state in memory for the jobs
  * that have failed in this process, and runs one step for each failure. If a job has also failed elsewhere, the process
- * first runs the steps that it has missed.
+ * first runs the steps that it has missed. A thread and a client count as processes here (`decisions.ts`).
  */
 import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as References from "effect/References"
 import * as Schedule from "effect/Schedule"
+import { RemoteFailure } from "../../../data/leases/describeCause.ts"
+import { type Attempt, type Decision, decisionIn } from "./decisions.ts"
 
 /**
  * The default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
@@ -42,23 +45,23 @@ export type Retry<A> =
   | Schedule.Schedule<unknown>
   | ((value: A, job: { readonly id: string; readonly name: string | undefined }) => Schedule.Schedule<unknown>)
 
-/** One failure of a job. Times are in milliseconds since 1970. */
-interface Failed<A> {
+export interface Job<A> {
   readonly id: string
   readonly name?: string | undefined
   /** `None` in a server that can't read the value, because a migration has converted it during a client's run. */
   readonly value: Option.Option<A>
-  /** Identifies the run among all runs of its job. */
-  readonly run: string
+}
+
+/** One failure of a job. */
+interface Failed<A> extends Job<A>, Attempt {
   readonly error: unknown
   /** How often the job has failed, including this time. */
   readonly failures: number
   readonly firstFailed: number
-  readonly now: number
 }
 
 /** The state of a job's schedule after its latest step. */
-interface Stepped extends Pick<Failed<unknown>, "failures" | "firstFailed" | "now" | "run"> {
+interface Stepped extends Pick<Failed<unknown>, "failures" | "now" | "run" | "series"> {
   readonly step: (now: number, error: unknown) => Effect.Effect<readonly [unknown, Duration.Duration], unknown>
   /** The backoff that the step has given, in milliseconds. `undefined` if the schedule has ended. */
   readonly backoff: number | undefined
@@ -78,9 +81,9 @@ const scheduleOf = <A>(retry: Retry<A>, { id, name, value }: Failed<A>): Schedul
  */
 const advance = <A>(retry: Retry<A>, failed: Failed<A>, last?: Stepped): Effect.Effect<Stepped> =>
   Effect.gen(function* () {
-    const { error, failures, firstFailed, now, run } = failed
+    const { error, failures, firstFailed, now, run, series } = failed
     const step = last?.step ?? (yield* Schedule.toStep(scheduleOf(retry, failed)))
-    const stepped = { run, failures, firstFailed, now, step }
+    const stepped = { run, failures, series, now, step }
     let failedMillis = last === undefined ? firstFailed : last.now + last.backoff!
     for (let left = Math.min(failures - (last?.failures ?? 0), maxSteps); ; left--) {
       const next = yield* Effect.exit(
@@ -104,13 +107,66 @@ const byDefault = <A>(failed: Failed<A>, cause: Cause.Cause<unknown>): Effect.Ef
     advance(defaultRetry, failed)
   )
 
+/** Whether an error is the plain copy of one that a client or a thread could not send by a Schema. */
+const isCopy = (error: unknown, cause: Cause.Cause<unknown>): error is Error =>
+  Context.getOrUndefined(Cause.annotations(cause), RemoteFailure) !== undefined && error?.constructor === Error
+
+/** Returns a stand-in for a copy, which calls `onMiss` if it is asked for its class, or for a field that it lacks. */
+const watched = (copy: Error, onMiss: () => void): Error => {
+  const note = (key: string | symbol) => {
+    if (key === "constructor" || (typeof key === "string" && !(key in copy))) onMiss()
+    return key
+  }
+  return new Proxy(copy, {
+    get: (_, key) => Reflect.get(copy, note(key)),
+    has: (_, key) => note(key) in copy,
+    getPrototypeOf: () => {
+      onMiss()
+      return Error.prototype
+    }
+  })
+}
+
 /** The backoffs of one queue. */
 export class Backoffs<A> {
+  private readonly queue: string
   private readonly retry: Retry<A>
   private readonly byJob = new Map<string, Stepped>()
+  private hasWarned = false
 
-  constructor(retry: Retry<A>) {
+  constructor(queue: string, retry: Retry<A>) {
+    this.queue = queue
     this.retry = retry
+  }
+
+  /** Returns what follows a failed attempt. If a thread or a client has decided that already, its decision holds. */
+  decide({ id, name, value }: Job<A>, attempt: Attempt, cause: Cause.Cause<unknown>): Effect.Effect<Decision> {
+    return Effect.gen({ self: this }, function* () {
+      const { failures = 0, isLast, now, firstFailed = now, run, series } = attempt
+      const decided = isLast ? "dead" : decisionIn(cause, run)
+      if (decided !== undefined) return decided
+      let hasMissed = false
+      const given = Cause.squash(cause)
+      const error = isCopy(given, cause) ? watched(given, () => (hasMissed = true)) : given
+      const backoff = yield* this.after({
+        id,
+        name,
+        value,
+        run,
+        series,
+        now,
+        error,
+        firstFailed,
+        failures: failures + 1
+      })
+      if (hasMissed && !this.hasWarned) {
+        this.hasWarned = true
+        yield* Effect.logWarning(
+          `Job queue ${JSON.stringify(this.queue)}: \`retry\` has asked for the class or a field of an error, which were lost on the way from a client or a thread. So jobs may be retried too often or too rarely. Give the queue the same \`retry\` where its handler runs. This is logged only once`
+        )
+      }
+      return backoff ?? "dead"
+    })
   }
 
   /**
@@ -122,11 +178,11 @@ export class Backoffs<A> {
    */
   after(failed: Failed<A>): Effect.Effect<number | undefined> {
     return Effect.suspend(() => {
-      const { failures, firstFailed, id, run } = failed
+      const { failures, id, run, series } = failed
       const last = this.byJob.get(id)
       if (last?.run === run && last.failures === failures) return Effect.succeed(last.backoff)
       this.byJob.delete(id)
-      const continues = last?.firstFailed === firstFailed && last.failures < failures && last.backoff !== undefined
+      const continues = last?.series === series && last.failures < failures && last.backoff !== undefined
       return Effect.map(advance(this.retry, failed, continues ? last : undefined), (stepped) => {
         this.byJob.set(id, stepped)
         if (this.byJob.size > maxRememberedJobs) this.byJob.delete(this.byJob.keys().next().value!)

@@ -8,6 +8,7 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { millisOf } from "../../../backend/input/durations.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { storeNow } from "../../../backend/time/storeTime.ts"
 import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { retryEachTransaction } from "../../../stm/context/outageRetries.ts"
@@ -21,7 +22,8 @@ import { encodeProgress } from "../stored/outputs/outputCodec.ts"
 import { optionOf, type Outputs } from "../stored/outputs/Outputs.ts"
 import { LeaseLost } from "../../../data/leases/LeaseLost.ts"
 import type { Run } from "../types/JobTypes.ts"
-import type { HeldJob } from "./ActiveJob.ts"
+import { attemptOf, type HeldJob } from "./ActiveJob.ts"
+import { attemptKey, type WithAttempt } from "./decisions.ts"
 
 const jobLost = (queue: string, { id, label }: HeldJob): LeaseLost => {
   const message = `Job queue ${JSON.stringify(queue)}: ${label} no longer belongs to this handler. It was completed, postponed, cancelled or removed, or its process lost its lease. Nothing was done`
@@ -64,6 +66,10 @@ class RunCalls<A> {
     return Effect.provideService(retryEachTransaction(store, call), store, this.store)
   }
 
+  attempt() {
+    return Effect.map(storeNow(this.store.engine.backend), (now) => attemptOf(this.job, now))
+  }
+
   complete(call: Effect.Effect<boolean, StoreError, any>) {
     const { job, queue } = this
     return Effect.flatMap(this.inOwnStore(call), (isOurs) => {
@@ -104,7 +110,7 @@ export const runOf = <A, B>(
   checkpoints: Outputs<any> | undefined,
   job: HeldJob,
   complete: (job: HeldJob, result: B) => Effect.Effect<boolean, StoreError, any>
-): Run<B, any, any> => {
+): Run<B, any, any> & WithAttempt => {
   const calls = new RunCalls(queue, Context.getUnsafe(context, queue.base.store), job)
   return {
     queue: queue.cells.name,
@@ -129,7 +135,8 @@ export const runOf = <A, B>(
           delayedAt: tx.nowMillis()
         })),
         () => void (job.isPostponed = true)
-      )
+      ),
+    [attemptKey]: calls
   }
 }
 
