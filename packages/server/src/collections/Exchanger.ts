@@ -252,10 +252,11 @@ export class Exchanger<A, B> {
    */
   private sendFailure(ending: Ending<B>, cause: Cause.Cause<unknown>): void {
     if (ending.decide === undefined) return this.start("alone", [ending], [])
-    this.fork(this.session.run(ending.decide(cause))).addObserver((decided) => {
+    const send = (decided: Exit.Exit<Decision, unknown>) => {
       const end = { ...ending.end, decision: Exit.isSuccess(decided) ? decided.value : undefined }
       this.start("alone", [{ ...ending, end, json: encodeEnd(this.calls.schemas, end) }], [])
-    })
+    }
+    this.fork(Effect.map(Effect.exit(this.session.run(ending.decide(cause))), send))
   }
 
   /** Waits some seconds for the outcome of an `end`, and then leaves the retries to the background. */

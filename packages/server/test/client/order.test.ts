@@ -130,6 +130,16 @@ it("writes keep their order across reconnects, lost responses and failovers", ()
     })
   ))
 
+it("a burst of writes keeps its order, although its fibers yield", () =>
+  simulated(
+    Effect.gen(function* () {
+      const { local, use } = yield* setUp()
+      const all = Array.range(0, 2_999)
+      yield* use(Effect.forEach(all, (n) => remote.log.append(n), { concurrency: "unbounded" }))
+      expect(yield* local(log.values())).toEqual(all)
+    })
+  ))
+
 it("a slow call is not overtaken", () =>
   simulated(
     Effect.gen(function* () {
