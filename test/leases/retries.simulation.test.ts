@@ -211,6 +211,24 @@ describe.each(["local", "remote"] as const)("%s", (side) => {
       }
     ))
 
+  it.each([
+    ["has no `retry`", queueWith(), (run: any) => run],
+    [
+      "gets a run that no worker has made",
+      queueWith(unlessBadUrl),
+      (run: any) => Object.fromEntries(Object.entries(run))
+    ]
+  ])("if a thread %s, its worker decides on a copy, and warns once", (_, declared, runOf) =>
+    onSite(side, queueWith(unlessBadUrl), function* (site) {
+      site.start(({ work }) =>
+        Effect.flatMap(inThreads(declared, badUrl), (inThread) =>
+          work.worker((value: string, run: unknown) => inThread(value, runOf(run)))
+        )
+      )
+      expect([yield* backoffsOf(site, "a"), warningsOf(site).length]).toEqual([[1, 2, 4], 1])
+    })
+  )
+
   it("a thread's decision holds only for its own run and error", () =>
     onSite(side, queueWith(unlessBadUrl), function* (site) {
       const fails: JobHandler = (value) => (value === "bad" ? badUrl() : unavailable())

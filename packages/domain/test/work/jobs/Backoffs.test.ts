@@ -1,4 +1,6 @@
 /** Tests `Backoffs`, which computes how long a failed job waits from the retry Schedule of its queue. */
+import * as Cause from "effect/Cause"
+import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
@@ -6,6 +8,7 @@ import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import { expect, it } from "vitest"
 import { Backoffs, defaultRetry } from "../../../src/work/jobs/worker/Backoffs.ts"
+import { Decided } from "../../../src/work/jobs/worker/decisions.ts"
 
 type Times = { readonly failures: number; readonly firstFailed: number; readonly now: number }
 
@@ -73,6 +76,17 @@ it("a schedule that throws is logged, and the job is retried by the default one"
     expect(yield* backoffAfter(broken, "no", failures(1))).toEqual(aboutOneSecond)
     expect(String(logged)).toContain("default")
   }).pipe(Effect.provide(Logger.layer([Logger.make(({ message }) => void logged.push(message))])), Effect.runPromise)
+})
+
+it("a client's decision beats the schedule, but not maxAttempts", () => {
+  const cause = Cause.annotate(Cause.fail("no"), Context.make(Decided, { decision: 5, error: "no" }))
+  const decide = (isLast?: true) =>
+    new Backoffs("q", Schedule.spaced(7)).decide(
+      { id: "job", value: Option.some(0) },
+      { run: "run", series: 0, now: 0, isLast },
+      cause
+    )
+  expect(Effect.runSync(Effect.all([decide(), decide(true)]))).toEqual([5, "dead"])
 })
 
 /** Backoffs of a job whose runs take `runMillis`. */
