@@ -2,89 +2,26 @@
  * A job's retry Schedule must decide alike wherever its handler runs. Each place plays the same situations as a worker
  * on the store, and must get the same backoffs. The wall clock of each client is wrong.
  */
-import { Cause, Context, Data, Duration, Effect, type Exit, Queue, Schedule, Schema } from "effect"
+import { Cause, Effect, type Exit, Queue, Schedule, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, StoreError } from "@weft/domain"
 import { Api } from "@weft/server"
 import { leaseSchemas } from "../../packages/server/src/collections/exchanges.ts"
 import type { Step } from "../outages/table.ts"
+import {
+  BadUrl,
+  badUrl,
+  Declared,
+  once,
+  Patience,
+  situations,
+  thrice,
+  unavailable,
+  unlessBadUrl,
+  when
+} from "./retrySituations.ts"
 import { inThreads, type JobHandler } from "./simulatedThreads.ts"
 import { Site } from "./Site.ts"
-
-class BadUrl extends Schema.TaggedError<BadUrl>()("BadUrl", {}) {}
-class Declared extends Schema.TaggedError<Declared>()("Declared", {}) {}
-class Http extends Data.TaggedError("Http")<{ status: number }> {}
-
-const Patience = Context.Reference("Patience", { defaultValue: () => 0 })
-
-const thrice = Schedule.upTo(Schedule.exponential("1 second"), { times: 3 })
-const when = (retries: (error: any) => boolean) => Schedule.while(thrice, ({ input }) => retries(input))
-const once = (backoff: (error: any) => Effect.Effect<Duration.Input>) =>
-  Schedule.modifyDelay(Schedule.recurs(1), ({ input }) => Effect.map(backoff(input), Duration.fromInputUnsafe))
-const unavailable = () => Effect.fail(new Http({ status: 503 }))
-const badUrl = () => Effect.fail(new BadUrl())
-const unlessBadUrl = when((error) => !(error instanceof BadUrl))
-
-interface Situation {
-  readonly handle: (attempt: number) => Step
-  readonly retry: Schedule.Schedule<unknown>
-  /** The seconds between the attempts, until the job is dead. */
-  readonly backoffs: ReadonlyArray<number>
-  readonly options?: DJobs.AddOptions
-}
-
-const situations: Record<string, Situation> = {
-  // This comes first, because it needs a known time: it starts at a full minute, and fails 3 seconds later.
-  "the store's time": {
-    handle: () => Effect.delay(unavailable(), "3 seconds"),
-    retry: Schedule.upTo(Schedule.cron("*/10 * * * * *") as Schedule.Schedule<unknown>, { times: 2 }),
-    backoffs: [7, 7]
-  },
-  "the time since the first failure": {
-    handle: () => Effect.delay(unavailable(), "2 seconds"),
-    retry: Schedule.upTo(Schedule.spaced("1 second"), { duration: "7 seconds" }),
-    backoffs: [1, 1, 1]
-  },
-  "a class": { handle: badUrl, retry: unlessBadUrl, backoffs: [] },
-  "a tag": { handle: badUrl, retry: when(({ _tag }) => _tag !== "BadUrl"), backoffs: [] },
-  "a field": { handle: unavailable, retry: when(({ status }) => status >= 500), backoffs: [1, 2, 4] },
-  "a plain object": { handle: () => Effect.fail({ seconds: 3 }), retry: once((e) => Effect.succeed(e)), backoffs: [3] },
-  "a cause": {
-    handle: () => Effect.tryPromise(() => Promise.reject({ code: "ECONNRESET" })),
-    retry: when(({ cause }) => cause?.code === "ECONNRESET"),
-    backoffs: [1, 2, 4]
-  },
-  "a defect": {
-    handle: () => Effect.die(new TypeError()),
-    retry: when((e) => !(e instanceof TypeError)),
-    backoffs: []
-  },
-  "a timeout": {
-    handle: (attempt) => (attempt === 1 ? unavailable() : Effect.never),
-    retry: when((error) => !(error instanceof DJobs.JobTimedOut)),
-    options: { timeout: "1 second" },
-    backoffs: [1]
-  },
-  "a later error": { handle: (n) => (n < 3 ? unavailable() : badUrl()), retry: unlessBadUrl, backoffs: [1, 2] },
-  "a declared class": { handle: () => new Declared(), retry: when((e) => !(e instanceof Declared)), backoffs: [] },
-  "a handler that interrupts itself": { handle: () => Effect.interrupt, retry: thrice, backoffs: [1, 2, 4] },
-  maxAttempts: { handle: unavailable, retry: thrice, options: { maxAttempts: 2 }, backoffs: [1] },
-  "a deadline": { handle: unavailable, retry: thrice, options: { startWithin: "2 seconds" }, backoffs: [1] },
-  "a negative backoff": { handle: unavailable, retry: once(() => Effect.succeed(-5_000)), backoffs: [0] },
-  "an infinite backoff": {
-    handle: unavailable,
-    retry: once(() => Effect.succeed(Duration.infinity)),
-    options: { startWithin: "1 hour" },
-    backoffs: []
-  },
-  "a service of the worker": { handle: unavailable, retry: once(() => Patience), backoffs: [5] },
-  "a Schedule that dies": {
-    handle: unavailable,
-    retry: once(() => Effect.die("a bug")),
-    options: { maxAttempts: 2 },
-    backoffs: [1]
-  }
-}
 
 const queueWith = (retry?: Schedule.Schedule<unknown> | ((value: string) => Schedule.Schedule<unknown>)) =>
   DJobs.make("work", { value: Schema.String, error: Declared, result: Schema.Int, retry })
@@ -187,7 +124,7 @@ const onSite = (side: "local" | "remote", queue: unknown, script: (site: Site) =
 }
 
 describe.each(["local", "remote"] as const)("%s", (side) => {
-  it("two workers that take turns replay the steps that they have missed, also after a `retry`", () =>
+  it("two workers replay the steps that they have missed, also after a `retry`", () =>
     onSite(
       side,
       queueWith(Schedule.upTo(Schedule.exponential("1 second"), { duration: "5 seconds" })),
@@ -206,7 +143,7 @@ describe.each(["local", "remote"] as const)("%s", (side) => {
         // The state that the first worker has of the job is then too old to continue.
         yield* Effect.delay(site.run(site.work.cancel("a")), "10 seconds")
         yield* site.run(site.work.retry("a"))
-        yield* Effect.timeout(fail(1, 0, 1, 0), "1 minute")
+        yield* Effect.timeout(fail(1, 1, 0, 0), "1 minute")
         expect((yield* untilDead(site, "a")).slice(1)).toEqual([1, 2, 4])
       }
     ))
@@ -280,13 +217,17 @@ describe("a client", () => {
     })
   )
 
-  it("takes no further job into a slot whose Schedule hangs, and can stop", () =>
-    onSite("remote", queueWith(once(() => Effect.never)), function* (site) {
+  it("takes no further job into a slot whose Schedule hangs, and interrupts that Schedule at its stop", () => {
+    let isInterrupted = false
+    const hang = Effect.onInterrupt(Effect.never, () => Effect.sync(() => (isInterrupted = true)))
+    return onSite("remote", queueWith(once(() => hang)), function* (site) {
       yield* site.put("a", "b")
       const worker = site.start(({ work }) => work.worker(unavailable))
       expect(yield* Effect.delay(site.run(site.work.counts), "5 seconds")).toMatchObject({ active: 1, waiting: 1 })
       yield* Effect.timeout(worker.stop, "30 seconds")
-    }))
+      expect(isInterrupted).toBe(true)
+    })
+  })
 
   it("steps once for each failure, although the responses to its failures are lost", () => {
     let [steps, loseResponse] = [0, () => {}]
