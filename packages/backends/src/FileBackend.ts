@@ -23,6 +23,7 @@ import { defaultPollMillis } from "./internal/file/ProcessSignals.ts"
 import { lockRetryMillis, Writer } from "./internal/file/Writer.ts"
 import * as SqliteError from "./internal/file/sqliteError.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
+import { diskProblems } from "./internal/shared/disk.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
 
 /** The path of a file store, and its settings. */
@@ -97,7 +98,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   const { store } = writer
   const checkpoint = { version: store.version, atMillis }
   return Backend.of({
-    capabilities: capabilities(limits),
+    capabilities: capabilities(options.path, limits),
     read: (request) => read(store, writer, request),
     commit: writer.commit,
     changes: (request) => changes(store, writer, request),
@@ -109,12 +110,13 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   })
 })
 
-const capabilities = (limits: Limits): Capabilities => ({
+const capabilities = (path: string, limits: Limits): Capabilities => ({
   name: "file",
   durability: "disk",
   reach: "host",
   rules,
-  limits
+  limits,
+  problems: diskProblems(path)
 })
 
 /** Creates the `Writer`, which opens the files by which processes wake each other. If that fails, closes the store. */

@@ -57,8 +57,6 @@ export interface Options extends LoginOptions {
    * an edit runs your checks, indexes and migrations. Without the handle, the dashboard refuses edits that need them.
    */
   readonly collections?: Iterable<object> | undefined
-  /** The file of the store, if it is on this machine. Then the dashboard warns when its disk is nearly full. */
-  readonly file?: string | undefined
   /** Records what people change here in `Permissions.audit`, as a server with `audit` does for its clients. */
   readonly audit?: boolean | undefined
 }
@@ -72,12 +70,12 @@ const storeOn = (backend: Backend["Service"]) =>
 
 /** Returns the RPC servers of each user. Each has a store with only that user's permissions. */
 const serversOf = Effect.fnUntraced(function* (
-  { audit, collections = [], file, readOnly = false }: Options,
+  { audit, collections = [], readOnly = false }: Options,
   hasLogin: boolean
 ) {
   const backend = yield* forwarding(yield* Backend)
   const serverStore = yield* storeOn(backend)
-  const shared = yield* makeShared(file).pipe(
+  const shared = yield* makeShared.pipe(
     Effect.provideService(Store, serverStore),
     Effect.provideService(Backend, backend)
   )
@@ -140,7 +138,6 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
     updates: true,
     readOnly: true,
     collections: true,
-    file: true,
     audit: true,
     names: true,
     secret: true,

@@ -20,7 +20,6 @@ import { permissions } from "../auth/Permissions.ts"
 import { healthOf } from "../monitoring/health.ts"
 import { AdminRpcs, maxRows, pageRows } from "../protocol/operators/AdminRpcs.ts"
 import { sectionsOf, spaceSections } from "./contents.ts"
-import { diskProblems } from "./disk.ts"
 import { jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { filterOf } from "./jobSearch.ts"
 import { loadOf } from "./load.ts"
@@ -39,26 +38,20 @@ import { changeExecution, executionDetail, pageOf, shortened } from "./workflows
 import { watchWrites } from "./writeProblems.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
-/**
- * Makes the state that the handlers of all users share. The context has the server's own store. `file` is the store's
- * data file, if it has one.
- */
-export const makeShared = Effect.fnUntraced(function* (file: string | undefined) {
+/** Makes the state that the handlers of all users share. The context has the server's own store. */
+export const makeShared = Effect.gen(function* () {
   const store = yield* Store
   // `Object.assign` keeps the type's name `AdminReads`. After a spread, the build would have to write the types of its
   // fields into the declaration file, which it can't.
   return Object.assign(yield* makeAdminReads, {
     storeName: (yield* Backend).capabilities.name,
-    storeProblems: Effect.zipWith(yield* healthOf(yield* watchWrites), diskProblems(file), ({ problems }, ofDisk) => [
-      ...problems,
-      ...ofDisk
-    ]),
+    storeProblems: Effect.map(yield* healthOf(yield* watchWrites), ({ problems }) => problems),
     lostWorkers: Effect.provideService(yield* watchWorkers, Store, store),
     samples: yield* sampleEachSecond(yield* overviewOf(yield* loadOf))
   })
 })
 
-type Shared = Effect.Success<ReturnType<typeof makeShared>>
+type Shared = Effect.Success<typeof makeShared>
 
 const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const { asServer, lostWorkers, storeName, storeProblems } = shared

@@ -16,7 +16,6 @@ import { until } from "@weft/domain/test/until"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import type { RpcClientError } from "effect/rpc/RpcClientError"
 import { TestClock } from "effect/testing"
-import { diskProblem } from "../../src/admin/disk.ts"
 import { asRange, keyInWords } from "@weft/domain/core/keyNames"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { awaitWorkers, watchWorkers } from "../../src/admin/lostWorkers.ts"
@@ -139,12 +138,6 @@ describe("the problems of statusOf", () => {
       )
     }).pipe(Effect.provide(Store.layerMemory))
   )
-
-  it("include a disk with little free space, unless the disk is small anyway", () => {
-    const megabytes = (free: number, total: number) => diskProblem("shop.weft", free * 2 ** 20, total * 2 ** 20)
-    assert.include(megabytes(100, 50_000), "shop.weft has only 100 MB free")
-    assert.deepStrictEqual([megabytes(2_000, 500_000), megabytes(100, 500)], [undefined, undefined])
-  })
 })
 
 describe("jobs", () => {

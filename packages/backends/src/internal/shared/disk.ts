@@ -1,9 +1,7 @@
-/**
- * Warns the dashboard and `weft problems` that the disk of a store's file is nearly full, before the store refuses
- * commits.
- */
-import { statfs } from "node:fs/promises"
+/** Reports that the disk of a store's file is nearly full, before the store refuses commits. */
+import { statfsSync } from "node:fs"
 import * as Effect from "effect/Effect"
+import type { Problem } from "@weft/domain/Backend"
 
 /** A disk is nearly full if its free space is below this size, and also below 5 % of the disk. */
 const minFreeBytes = 1024 ** 3
@@ -14,11 +12,11 @@ export const diskProblem = (file: string, freeBytes: number, totalBytes: number)
     : undefined
 
 /** Returns the problems of the disk of a store's file. Empty if there is no file, or if `statfs` fails. */
-export const diskProblems = (file: string | undefined): Effect.Effect<ReadonlyArray<string>> =>
+export const diskProblems = (file: string | undefined): Effect.Effect<ReadonlyArray<Problem>> =>
   file === undefined
     ? Effect.succeed([])
-    : Effect.tryPromise(() => statfs(file)).pipe(
+    : Effect.try(() => statfsSync(file)).pipe(
         Effect.map(({ bavail, blocks, bsize }) => diskProblem(file, bavail * bsize, blocks * bsize)),
         Effect.orElseSucceed(() => undefined),
-        Effect.map((problem) => (problem === undefined ? [] : [problem]))
+        Effect.map((message) => (message === undefined ? [] : [{ level: "error", message }]))
       )
