@@ -166,19 +166,28 @@ withPostgres("a PostgreSQL that refuses writes", () => {
   )
 })
 
-const onSmallDisk = (folder: string, script: string) =>
+const onSmallDisk = (folder: string, script: string, megabytes = 1) =>
   spawnSync("unshare", [
     "--mount",
     "--map-root-user",
     "sh",
     "-c",
-    `mount -t tmpfs -o size=1m none ${folder} && ${script}`
+    `mount -t tmpfs -o size=${megabytes}m none ${folder} && ${script}`
   ])
 
 describeUnless(
   onSmallDisk("/tmp", "true").status === 0 ? undefined : "this user may not mount a file system",
   "a file",
-  () =>
+  () => {
+    it.live.each(["file:PATH", "raft:?id=a&path=PATH"])("%s is reported if its disk is nearly full", (url) =>
+      Effect.map(directory, (here) => {
+        const program = fileURLToPath(new URL("nearlyFull.ts", import.meta.url))
+        const script = `'${process.execPath}' '${program}' '${url.replace("PATH", `${here}/store`)}' ${here}/pad`
+        const { stderr, stdout } = onSmallDisk(here, script, 100)
+        expect(String(stdout), String(stderr)).toMatch(/^weft_problems(?=.*"store")(?=.*"error")[^]*MB free/)
+      })
+    )
+
     it.live("is reported if its disk is too full to open it", () =>
       Effect.map(directory, (here) => {
         const program = fileURLToPath(new URL("../../packages/server/src/weft.ts", import.meta.url))
@@ -188,4 +197,5 @@ describeUnless(
         expect([status, String(stdout)]).toEqual([3, expect.stringContaining("the disk is full")])
       })
     )
+  }
 )
