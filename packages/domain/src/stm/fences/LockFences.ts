@@ -35,7 +35,7 @@ export const fencesOf = (context: Context.Context<never>, engine: Engine): Reado
 const fencesIn = Context.get(Fences)
 
 const ownFences = (fences: ReadonlyArray<Fence>, context: Context.Context<never>, engine: Engine) => {
-  for (const fence of fences) if (fence.engine !== engine) warnIfSameLocation(fence, context, engine)
+  for (const fence of fences) warnIfSameLocation(fence, context, engine)
   return fences.filter((fence) => fence.engine === engine)
 }
 
@@ -46,13 +46,14 @@ const warnedLocations = sharedByCopies("secondStoreWarnings", () => new Set<stri
  * A lock can't fence a second Store on the same data. That Store's snapshot may be older than the grant, and a copy of a
  * database has the same location, but not the lock. In both cases, a held lock would look lost. So this only warns.
  */
-const warnIfSameLocation = (fence: Fence, context: Context.Context<never>, engine: Engine): void => {
+export const warnIfSameLocation = (fence: Fence, context: Context.Context<never>, engine: Engine): void => {
+  if (fence.engine === engine) return
   const name = engine.backend.location?.().name
   if (!name || name !== fence.engine.backend.location?.().name || warnedLocations.has(name)) return
   warnedLocations.add(name)
   Effect.runForkWith(context)(
     Effect.logWarning(
-      "A transaction runs under a lock that was taken through a second Store on the same database, or on a copy of it. The lock does not fence this transaction, so it can commit after the lock is lost. Share one Layer of the store, or check the lock's token in the transaction"
+      "A transaction or a request for a lock runs under a lock that was taken through a second Store on the same database, or on a copy of it. That lock does not fence the transaction, so it can commit after the lock is lost. A request for the same lock waits for its own caller. Share one Layer of the store, or check the lock's token in the transaction"
     )
   )
 }

@@ -1,6 +1,6 @@
 /** Which effects a lock fences, and the guide's recipes for a lost lock. */
 import { expect, it } from "@effect/vitest"
-import { Effect, Layer, Logger, Schedule } from "effect"
+import { Deferred, Effect, Layer, Logger, Schedule } from "effect"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
@@ -36,10 +36,33 @@ it.live("a transaction under the lock of a second Store with the same location c
   })
 )
 
+const semaphore = Coordination.semaphore("pool", { permits: 1 }).take(1)
+
+it.live.each([
+  ["lock", lock],
+  ["semaphore", semaphore]
+] as const)("a request for a %s that its caller holds through a second Store warns, and waits", ([, wanted]) =>
+  Effect.gen(function* () {
+    const holds = [
+      wanted.withLock,
+      <A, E, R>(work: Effect.Effect<A, E, R>) => Effect.scoped(Effect.andThen(wanted.scoped, work))
+    ]
+    for (const hold of holds) {
+      const backend = MemoryBackend.make()
+      const warned = yield* Deferred.make<string>()
+      const logger = Logger.make(({ message }) => void Deferred.doneUnsafe(warned, Effect.succeed(String(message))))
+      const nested = hold(Effect.provide(wanted.withLock(Effect.succeed("granted")), storeOn(backend)))
+      const waiting = Effect.provide(nested, [storeOn(backend), Logger.layer([logger])])
+      expect(yield* Effect.raceFirst(waiting, Deferred.await(warned))).toMatch(/second Store.*waits for its own caller/)
+    }
+  })
+)
+
 it.live("there is no warning for the lock's own Store, another location, or unknown locations", () =>
   Effect.gen(function* () {
     const nameless = () => ({ ...MemoryBackend.make(), location: undefined })
     expect(yield* warningsOf(paid.add(1), MemoryBackend.make())).toEqual([])
+    expect(yield* warningsOf(semaphore.withLock(Effect.void), MemoryBackend.make())).toEqual([])
     expect(yield* warningsOf(paid.add(1), MemoryBackend.make(), MemoryBackend.make())).toEqual([])
     expect(yield* warningsOf(paid.add(1), nameless(), nameless())).toEqual([])
   })

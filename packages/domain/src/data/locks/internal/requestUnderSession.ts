@@ -7,6 +7,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
+import * as Predicate from "effect/Predicate"
 import { invalidInput } from "../../../backend/errors.ts"
 import { withOutageRetries } from "../../../backend/Outages.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
@@ -21,6 +22,7 @@ import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { type Fence, warnIfSameLocation } from "../../../stm/fences/LockFences.ts"
 import { refuseInWorkflow } from "../../../stm/context/inWorkflow.ts"
 import { lockOutside, refuseInTransaction } from "../../../stm/context/onlyOutside.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
@@ -28,7 +30,7 @@ import { retryWhole } from "../../../stm/context/outageRetries.ts"
 import { withVersion } from "../../../stm/operations/withVersion.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
 import { LockError } from "../LockTree.ts"
-import type { Restore } from "./heldLocks.ts"
+import { heldLocksOf, type Restore } from "./heldLocks.ts"
 import type { LocalWaiter } from "./localWaiters.ts"
 import type { RequestDeadline } from "./RequestDeadline.ts"
 
@@ -175,6 +177,9 @@ export const waitOptionsOf = ({ deadline, ifFree, restore }: AcquireOptions): Wa
   outagePolicy: ifFree === true || deadline !== undefined ? "bounded" : "always"
 })
 
+/** Whether a held lock is in a store, and not in this process or behind a typed client. */
+const isFence = (held: object): held is Fence => Predicate.hasProperty(held, "engine")
+
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
  * background if necessary. `makeRequest` returns `undefined` if the session has ended. Then it runs again under a new
@@ -193,6 +198,7 @@ export const requestUnderSession = <A, E, Id>(
   const requestUnder = (session: Sessions.Session, fiber: Fiber.Fiber<unknown, unknown>) => {
     const { context } = fiber
     const { engine } = Context.getUnsafe(context, store)
+    for (const held of heldLocksOf(fiber)) if (isFence(held)) warnIfSameLocation(held, context, engine)
     const client = Context.get(context, ClientRequests.Current)
     // Several servers make requests under a client's session, so a number of this engine would not be unique there.
     const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.uniqueName()
