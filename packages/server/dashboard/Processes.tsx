@@ -13,7 +13,7 @@ const toolNames = new Map([
 ])
 
 const nameOf = ({ path, tree }: LockRequest): string =>
-  toolNames.has(tree) ? path.join("/") : `${tree === "default" ? "" : `${tree}: `}/${path.join("/")}`
+  toolNames.has(tree) ? path.replace(/^\//, "") : `${tree === "default" ? "" : `${tree}: `}${path}`
 
 const CutOffNotice = ({ shown, total }: { readonly shown: number; readonly total: number }) => (
   <Alert tone="warn">{shown < total ? `Showing ${count(shown)} of ${count(total)}.` : undefined}</Alert>

@@ -10,6 +10,7 @@ import { type CleanupAction, clientUserOf, userOf } from "@weft/domain/core/sess
 import { endSession as end, InspectProcesses } from "@weft/domain/internal"
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
+import { lockPath } from "./lockPaths.ts"
 import { type Client, type LockRequest, maxRows } from "../protocol/operators/AdminResponses.ts"
 import { may, type Read, type Viewer } from "./Viewer.ts"
 
@@ -30,7 +31,7 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
       .filter((request) => maySee(viewer, request) && (!request.isTree || claimOf(request.mode) !== undefined))
       .map(({ isTree, mode, owner, path, session, since, stamp, state, tree }) => ({
         tree,
-        path: path.map(String),
+        path: lockPath(path),
         mode: isTree ? claimOf(mode)! : mode,
         owner,
         session: viewer.user === undefined ? session : undefined,
@@ -39,7 +40,7 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
         // A user of the raw store may have stored any value here.
         sinceMillis: Number.isFinite(since) ? since : undefined
       }))
-      .sort((a, b) => compare(`${a.tree}/${a.path.join("/")}`, `${b.tree}/${b.path.join("/")}`) || a.stamp - b.stamp)
+      .sort((a, b) => compare(a.tree, b.tree) || compare(a.path, b.path) || a.stamp - b.stamp)
   )
 
 const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))

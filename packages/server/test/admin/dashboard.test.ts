@@ -79,9 +79,7 @@ describe("the dashboard", () => {
       assert.lengthOf((yield* admin["Admin.rows"]({ collection: "inbox", section: "waiting" })).rows, 1)
       const { requests: locks } = yield* admin["Admin.locks"]()
       assert.isTrue(
-        locks.some(
-          ({ mode, path, state }) => mode === "write" && path.join("/") === "reports/2026" && state === "holds"
-        )
+        locks.some(({ mode, path, state }) => mode === "write" && path === "/reports/2026" && state === "holds")
       )
       // The take waits a moment after its fiber was started.
       const takers = yield* Effect.repeat(admin["Admin.rows"]({ collection: "desk", section: "takers" }), {

@@ -243,7 +243,7 @@ it.live("Admin.clients names each process, and Admin.locks shows each lock's hol
     yield* until(Effect.map(space.interests, ({ length }) => length === 1))
     const { requests } = yield* admin["Admin.locks"]()
     assert.deepStrictEqual(
-      requests.map(({ owner, path }) => [path.join("/"), owner.split(" fiber")[0]]),
+      requests.map(({ owner, path }) => [path.slice(1), owner.split(" fiber")[0]]),
       [
         ["reports/2026", "billing 1"],
         ["bank", "billing 1"]

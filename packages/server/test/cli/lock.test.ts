@@ -82,7 +82,7 @@ const untilOneWaits = until(InspectProcesses.lockRequests, (all) => all.some(({ 
 
 it.each([
   ["/audit", "/audit", "weft lock run /audit --tree locks"],
-  ['["a/b",7]', ["a/b", 7], "JSON array"]
+  ['["a/b",7]', ["a/b", 7], `weft lock run '["a/b",7]' --tree locks`]
 ])("waits for the holder of %s in the tree of --tree", (given, path, advice) =>
   besideWeft(
     Effect.fnUntraced(function* (weft) {
@@ -98,6 +98,50 @@ it.each([
     })
   )
 )
+
+it.each<[Lock.Path, string]>([
+  [["accounts", "7", "a b"], "/accounts/7/a b"],
+  [[], "/"],
+  [["accounts", 7], '["accounts",7]'],
+  [["a/b"], '["a/b"]'],
+  [[""], '[""]'],
+  [["a "], '["a "]'],
+  [["a\nb"], '["a\\nb"]'],
+  [
+    [null, true, [7n, -Infinity], Uint8Array.of(0, 255)],
+    '[null,true,[{"bigint":"7"},{"number":"-Infinity"}],{"bytes":"00ff"}]'
+  ]
+])("run waits for the path that list prints, and free ends its holder: %#", (path, printed) =>
+  besideWeft(
+    Effect.fnUntraced(function* (weft) {
+      yield* Lock.make("bank").write(path).scoped
+      expect(JSON.parse((yield* weft("lock", "list", "--json")).printed)).toMatchObject({ tree: "bank", path: printed })
+      const command = yield* Effect.forkScoped(weft("lock", "run", printed, "--tree", "bank", ...exit7))
+      yield* untilOneWaits
+      expect((yield* weft("lock", "free", printed, "--yes")).exitCode).toBe(0)
+      expect((yield* Fiber.join(command)).exitCode).toBe(7)
+    })
+  )
+)
+
+it("run refuses a malformed path and a semaphore, and advises the path that another tree has", () =>
+  besideWeft(
+    Effect.fnUntraced(function* (weft) {
+      yield* Coordination.semaphore("pool", { permits: 1 }).take(1).scoped
+      yield* Lock.make("bank").write(["accounts", 7]).scoped
+      for (const [path, advice, ...tree] of [
+        ['["accounts",7n]', "is not a path"],
+        ['["accounts",{"id":7}]', "is not a path"],
+        ["/pool", "is a semaphore", "--tree", "semaphore"],
+        ["/accounts/7/a", `run '["accounts",7,"a"]' --tree bank`]
+      ])
+        expect(yield* weft("lock", "run", path!, ...tree, ...exit7)).toMatchObject({
+          exitCode: 1,
+          errors: expect.stringContaining(advice!)
+        })
+      expect((yield* weft("lock", "run", "/other", "--tree", "semaphore", ...exit7)).exitCode).toBe(7)
+    })
+  ))
 
 it("without --tree, refuses only if another tree has a request on the path, above it or below it", () =>
   besideWeft(

@@ -7,7 +7,8 @@ import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { lockName } from "@weft/domain/core/reports/Stats"
 import type { InspectProcesses } from "@weft/domain/internal"
 import type { Problem } from "../../protocol/operators/AdminResponses.ts"
-import { lockArguments, lockPath, minutes, plural } from "../words.ts"
+import { lockArguments } from "../lockPaths.ts"
+import { minutes, plural } from "../words.ts"
 import type { CheckContext } from "./CheckContext.ts"
 import { usualRun } from "./Past.ts"
 import { problemsAbout, isLate, isLong, overdue, describeUsualRun } from "./questions.ts"
@@ -24,7 +25,7 @@ const subjectOf = ({ path, tree }: Request) => ({ subject: "lock", name: path.ma
 
 /** Names the holder's own path, which may lie above or below that of a waiter. */
 const howToFree = ({ path, tree }: Request): string =>
-  `\`weft lock free ${lockArguments(lockPath(path), tree)} --yes\` ends the sessions of its holders, with all their locks`
+  `\`weft lock free ${lockArguments(path, tree)} --yes\` ends the sessions of its holders, with all their locks`
 
 /** Returns the oldest request for each lock, the oldest first. */
 const oldestOf = (requests: ReadonlyArray<Request>): ReadonlyArray<Request> => {

@@ -10,14 +10,15 @@ import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import * as ChildProcess from "effect/process/ChildProcess"
 import { ChildProcessSpawner, type ExitStatus } from "effect/process/ChildProcessSpawner"
+import type { NamedStatus } from "@weft/domain/Coordination"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
-import { InspectProcesses, pathSteps } from "@weft/domain/internal"
+import { InspectProcesses } from "@weft/domain/internal"
 import * as Lock from "@weft/domain/Lock"
 import { Store } from "@weft/domain/Store"
 import { dateOf } from "../../admin/columns.ts"
+import { lockArguments, lockPath, parseLockPath } from "../../admin/lockPaths.ts"
 import { endSession, lockRequests } from "../../admin/processes.ts"
 import { administrator } from "../../admin/Viewer.ts"
-import { lockArguments, lockPath } from "../../admin/words.ts"
 import { defaultTree } from "../../auth/needs.ts"
 import type { LockRequest } from "../../protocol/operators/AdminResponses.ts"
 import { NothingThere, onlyInNamedLocation, onStore, refuse, showStoreError, target } from "../common.ts"
@@ -37,30 +38,39 @@ const codeOf = (status: ExitStatus): number =>
 /** The numbers of the signals that this system has. */
 const signals: Readonly<Partial<Record<string, number>>> = constants.signals
 
-/** A path as a JSON array. It can name a number, or a part with a slash, which a string can't. */
-const partsFromJson = Schema.decodeUnknownOption(
-  Schema.fromJsonString(Schema.Array(Schema.Union([Schema.String, Schema.Finite, Schema.Boolean, Schema.Null])))
+const pathOf = (text: string) =>
+  Option.match(parseLockPath(text), {
+    onSome: Effect.succeed,
+    onNone: () => refuse(`${text} is not a path. Nothing was done. Write it as \`weft lock list\` prints it.`)
+  })
+
+/** Only an administrator may list the locks of a server. */
+const visibleRequests = Effect.flatMap(Store, ({ engine }) =>
+  engine.user === undefined ? InspectProcesses.lockRequests : Effect.succeed([])
 )
 
-const isPlainName = (part: unknown): boolean => typeof part === "string" && /^[^/]+$/.test(part)
-
 /** Says that the default tree is used. Refuses if the path is in use in another tree, which the user may have meant. */
-const confirmDefaultTree = Effect.fnUntraced(function* (given: string, path: Lock.Path, isShared: boolean) {
-  const own = lockPath([...(typeof path === "string" ? pathSteps(path) : path), ""])
-  // Only an administrator may list the locks of a server.
-  const requests = (yield* Store).engine.user === undefined ? yield* InspectProcesses.lockRequests : []
-  const other = requests.find(({ isTree, mode, path, tree }) => {
-    if (!isTree || tree === defaultTree || claimOf(mode) === undefined) return false
-    const theirs = lockPath([...path, ""])
-    return own.startsWith(theirs) || theirs.startsWith(own)
-  })
-  if (other === undefined) return yield* Console.error(`Using the lock tree "${defaultTree}". --tree selects another.`)
-  const advice = other.path.every(isPlainName)
-    ? `use \`weft lock run ${lockArguments(given, other.tree)}${isShared ? " --shared" : ""} -- PROGRAM\``
-    : `pass that tree in --tree, and write the path as a JSON array, because not all of its parts are plain names`
-  return yield* refuse(
-    `${lockPath(other.path)} is in use in the lock tree ${JSON.stringify(other.tree)}, which a lock in the tree "${defaultTree}" does not exclude. The program was not started. To wait for that lock, ${advice}. Otherwise add --tree ${defaultTree}.`
+const confirmDefaultTree = Effect.fnUntraced(function* (path: ReadonlyArray<unknown>, isShared: boolean) {
+  // The user may have meant a number where the path has a string, or the reverse.
+  const overlaps = (theirs: ReadonlyArray<unknown>) =>
+    path.every((part, i) => i >= theirs.length || String(part) === String(theirs[i]))
+  const other = (yield* visibleRequests).find(
+    ({ isTree, mode, path, tree }) => isTree && tree !== defaultTree && claimOf(mode) !== undefined && overlaps(path)
   )
+  if (other === undefined) return yield* Console.error(`Using the lock tree "${defaultTree}". --tree selects another.`)
+  const meant = [...other.path.slice(0, path.length), ...path.slice(other.path.length)]
+  return yield* refuse(
+    `${lockPath(other.path)} is in use in the lock tree ${JSON.stringify(other.tree)}, which a lock in the tree "${defaultTree}" does not exclude. The program was not started. To wait for that lock, use \`weft lock run ${lockArguments(meant, other.tree)}${isShared ? " --shared" : ""} -- PROGRAM\`. Otherwise add --tree ${defaultTree}.`
+  )
+})
+
+/** `weft lock list` prints these kinds in place of a tree. A lock in a tree of that name would not exclude them. */
+const kindsWithoutTree: ReadonlyArray<string> = ["semaphore", "lock with modes"] satisfies Array<NamedStatus["kind"]>
+
+const refuseOtherKind = Effect.fnUntraced(function* (path: ReadonlyArray<unknown>, tree: string) {
+  const requests = kindsWithoutTree.includes(tree) ? yield* visibleRequests : []
+  if (requests.some((each) => !each.isTree && each.tree === tree && lockPath(each.path) === lockPath(path)))
+    return yield* refuse(`${lockPath(path)} is a ${tree}, which this command can't take. The program was not started.`)
 })
 
 const run = Command.make(
@@ -80,7 +90,7 @@ const run = Command.make(
     timeout: duration("timeout", "How long to wait for the lock, such as `5 minutes`. Default: until it is free")
   },
   Effect.fnUntraced(function* ({ path: given, program, shared, timeout, tree, ...options }) {
-    const path = Option.getOrElse(partsFromJson(given), () => given)
+    const path = yield* pathOf(given)
     const [file, ...args] = program
     // Others can read the owner, and the arguments may contain a password. So may `file`, if it is by mistake a quoted
     // command line or the assignment of a variable.
@@ -96,7 +106,7 @@ const run = Command.make(
       // Only one process can open a Raft log, so a lock in a newly created log would exclude no other process.
       { ...options, create: !options.store.startsWith("raft:") },
       Effect.andThen(
-        Option.isSome(tree) ? Effect.void : confirmDefaultTree(given, path, shared),
+        Option.isSome(tree) ? refuseOtherKind(path, tree.value) : confirmDefaultTree(path, shared),
         lock.withLock(Effect.scoped(Effect.flatMap(started, (child) => Effect.map(child.exitStatus, codeOf))))
       )
     ).pipe(
@@ -116,8 +126,8 @@ const run = Command.make(
 ).pipe(Command.withDescription("Runs a program while holding a lock. If the lock is lost, the program is stopped"))
 
 const rowOf = (request: LockRequest): Row => {
-  const { mode, owner, sinceMillis, state, tree } = request
-  return { tree, path: lockPath(request.path), state, mode, owner, since: sinceMillis && dateOf(sinceMillis) }
+  const { mode, owner, path, sinceMillis, state, tree } = request
+  return { tree, path, state, mode, owner, since: sinceMillis && dateOf(sinceMillis) }
 }
 
 const list = Command.make(
@@ -136,11 +146,11 @@ const free = Command.make(
     tree: optional(Flag.String("tree"), "Its tree, if several have this path"),
     yes: toggle("yes", "Confirms that the holders lose all their locks, and that their jobs start again")
   },
-  Effect.fnUntraced(function* ({ json, path, tree, yes, ...options }) {
+  Effect.fnUntraced(function* ({ json, path: given, tree, yes, ...options }) {
+    const path = lockPath(yield* pathOf(given))
     const endHolders = Effect.gen(function* () {
       yield* onlyInNamedLocation
-      const isNamed = (each: LockRequest) =>
-        lockPath(each.path) === path && each.tree === Option.getOrElse(tree, () => each.tree)
+      const isNamed = (each: LockRequest) => each.path === path && each.tree === Option.getOrElse(tree, () => each.tree)
       const holders = (yield* lockRequests(administrator)).filter((each) => isNamed(each) && each.state === "holds")
       const trees = [...new Set(holders.map((each) => each.tree))]
       if (trees.length > 1)

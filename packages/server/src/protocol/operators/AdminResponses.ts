@@ -393,7 +393,8 @@ export type Subscription = typeof Subscription.Type
 
 export const LockRequest = Struct({
   tree: Text,
-  path: List(Text),
+  /** As `weft lock run` takes it: `/reports/2026` or `["accounts",7]`. */
+  path: Text,
   /** `read` or `write`, or a mode of a semaphore or of your own. */
   mode: Text,
   owner: Text,
