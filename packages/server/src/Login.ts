@@ -72,6 +72,7 @@ export interface Login<in out I extends Identity, out R = never> extends AnyLogi
    * this login's name are affected.
    *
    * - Errors: those of the store. `Denied` if this process reaches it as a user who may not write `weft.disconnects`.
+   *   `InvalidInput` (`NeedsOwnStore`) if `Store` is a partition that no server with a login has had as its own store.
    * - Conflicts: with other calls of `disconnect`.
    * - Cost: one commit, and a read on each server.
    */

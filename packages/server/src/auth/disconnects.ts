@@ -4,6 +4,9 @@
  *
  * A server that can't read the log would keep serving users who have logged out. So it serves no logged-in user then.
  * An outage is the exception: see `confirmation.ts`.
+ *
+ * A server follows only its own store. If that is a partition, the server starts the log with the entry 0. So a
+ * partition with an empty log has no server, and a logout there would end no connection.
  */
 import type { Duplex } from "node:stream"
 import * as Deferred from "effect/Deferred"
@@ -12,12 +15,14 @@ import * as Equal from "effect/Equal"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { partitionMarker } from "@weft/domain/core/SystemKeys"
 import * as DMap from "@weft/domain/DMap"
 import { inBackground } from "@weft/domain/internal"
-import { denied, isDenial } from "@weft/domain/internal/errors"
+import { denied, invalidInput, isDenial } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { Operation } from "@weft/domain/unstable"
 import { untraced } from "@weft/domain/internal/client"
 import type { Implementation } from "./identity.ts"
 import { disconnectLog } from "./needs.ts"
@@ -37,12 +42,21 @@ const startMillis = 4000
 
 type Entry = readonly [number: number, user: string]
 
+/** Reads the marker, because a process may have opened a partition by its URL, as a plain store. */
+const isPartition = Operation.make(Store, "disconnects.isPartition", (tx) => tx.get(partitionMarker) !== undefined)
+
 /** Appends a user's full name to the log. Joins the caller's transaction, if there is one. */
 export const disconnect = (user: string): Effect.Effect<void, StoreError, Store> =>
   Tx.transact(
     Effect.gen(function* () {
       yield* onlyOnOwnStore("login.disconnect")
-      const [last = 0] = yield* log.keys({ reverse: true, limit: 1 })
+      const [newest] = yield* log.keys({ reverse: true, limit: 1 })
+      if (newest === undefined && (yield* isPartition))
+        return yield* invalidInput(
+          "login.disconnect runs in a partition that no server with a login follows, so it would end no connection. Nothing was changed. Call it on the Store that your server is given, such as Bank.at(0), after the transaction that ends the session",
+          { code: "NeedsOwnStore" }
+        )
+      const last = newest ?? 0
       yield* log.set(last + 1, user)
       yield* log.remove(last + 1 - logLength)
     })
@@ -51,17 +65,21 @@ export const disconnect = (user: string): Effect.Effect<void, StoreError, Store>
 /** Takes the full name of a user. */
 type IsDisconnected = (user: string) => boolean
 
-/** Returns which users were disconnected since the entry `seen`. With `waits`, first waits until the log changes. */
-const readDisconnects = Effect.fnUntraced(function* (seen: Entry | undefined, waits: boolean) {
+/**
+ * Returns which users were disconnected since the entry `seen`, and whether the server must start the log. With `waits`,
+ * first waits until there is such news.
+ */
+const readDisconnects = Effect.fnUntraced(function* (seen: Entry | undefined, waits: boolean, mayStart: boolean) {
   const [last] = yield* log.entries({ reverse: true, limit: 1 })
-  if (waits) yield* Tx.check(!Equal.equals(last, seen))
+  const mustStart = mayStart && last === undefined && (yield* isPartition)
+  if (waits) yield* Tx.check(mustStart || !Equal.equals(last, seen))
   const entries = yield* log.entries({ from: seen?.[0] ?? 0 })
   const users = new Set(entries.slice(seen === undefined ? 0 : 1).map(([, user]) => user))
   // After a long outage or a restore, the server can't tell which disconnects it has missed. So all users must log in
   // again.
-  const isComplete = seen === undefined ? (entries[0]?.[0] ?? 1) === 1 : Equal.equals(entries[0], seen)
+  const isComplete = seen === undefined ? (entries[0]?.[0] ?? 1) <= 1 : Equal.equals(entries[0], seen)
   const isEnded: IsDisconnected = (user) => !isComplete || users.has(user)
-  return { last, isEnded }
+  return { last, isEnded, mustStart }
 })
 
 /** Whether something other than `disconnect` has written the log, as a user with the permission could. */
@@ -83,8 +101,9 @@ const describe = (error: StoreError, consequence: string): string => {
  * Returns a function that tells whether the log is denied or malformed.
  */
 const followLog = Effect.fnUntraced(function* (notify: (isEnded: IsDisconnected) => void) {
-  // Only a user can lack the permission at the start, so other servers don't wait for their first read.
-  let isStarting = (yield* Store).capabilities.user !== undefined
+  const { capabilities, engine } = yield* Store
+  // A user may lack the permission, and a partition refuses logouts until it has a log. Other servers don't wait.
+  let isStarting = capabilities.user !== undefined || engine.partition !== undefined
   const firstRead = yield* Deferred.make<void, StoreError>()
   let seen: Entry | undefined
   let isFailing = false
@@ -96,11 +115,23 @@ const followLog = Effect.fnUntraced(function* (notify: (isEnded: IsDisconnected)
     notify(() => true)
     return Effect.logError(describe(error, "It has closed the connections of its logged-in users, and refuses them"))
   }
+  let mayStart = true
+  const startLog = Effect.catchIf(
+    log.set(0, ""),
+    (error) => isDenial(error) || isMalformed(error),
+    ({ reason }) => {
+      mayStart = false
+      return Effect.logWarning(
+        `The server can't write ${log.name}, so login.disconnect refuses its partition. Restart the server. If it reaches its store as a user, first grant { "write": ["${log.name}"] }. The store said: ${reason.message}`
+      )
+    }
+  )
   const next = Effect.gen(function* () {
-    const read = Effect.suspend(() => readDisconnects(seen, !isStarting && !isFailing))
-    const { isEnded, last } = yield* Effect.tapError(Tx.transactWith(read, { label: log.name }), onFailure)
+    const read = Effect.suspend(() => readDisconnects(seen, !isStarting && !isFailing, mayStart))
+    const { isEnded, last, mustStart } = yield* Effect.tapError(Tx.transactWith(read, { label: log.name }), onFailure)
     seen = last
     notify(isEnded)
+    if (mustStart) yield* startLog
     if (isFailing) yield* Effect.logInfo("The server follows login.disconnect again, and accepts its users")
     isStarting = isFailing = false
     yield* Deferred.succeed(firstRead, undefined)

@@ -35,7 +35,7 @@ const prefixesOf = (names: ReadonlyArray<string>): ReadonlyArray<Key> =>
     .map((name) => (name.endsWith("*") ? encodeStringPrefix(name.slice(0, -1)) : encodePart(name)))
 
 /** What comes before the name of a collection in its keys. */
-const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
+export const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
 
 /** The keys that begin with `root` and `prefix`, without the reserved names. */
 const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeySpan> => {

@@ -18,7 +18,7 @@ import type { Backend } from "@weft/domain/Backend"
 import type { Change, ChangesRequest, CommitRequest, RecentKeys, Reply } from "@weft/domain/core/commits/Commit"
 import { type Channel, prefixOf } from "@weft/domain/core/keys/Channels"
 import { type Key, prefixEnd } from "@weft/domain/core/keys/Key"
-import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { format, formatEntry } from "@weft/domain/core/keys/KeyDecode"
 import type { Version } from "@weft/domain/core/commits/Version"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
@@ -27,7 +27,7 @@ import { storeError } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import * as StoreError from "@weft/domain/StoreError"
 import { Access } from "./Access.ts"
-import { partsWithin } from "./keyRanges.ts"
+import { collectionRoots, partsWithin } from "./keyRanges.ts"
 import { noPermissions } from "./needs.ts"
 import { checkOwnCells, sessionsOf, type Stored, tooManySessions, type Verdict } from "./ownCells.ts"
 import { permissions } from "./Permissions.ts"
@@ -301,6 +301,10 @@ const typedRpcs = "the typed RPCs of the server (Collections.remote)"
 
 /** The advice for a user who was denied a system cell, by key prefix. */
 const systemAdvice: ReadonlyArray<readonly [prefixes: ReadonlyArray<Key>, advice: string]> = [
+  [
+    Object.values(SystemKeys.callMaps).flatMap((name) => collectionRoots.map((root) => root + encodePart(name))),
+    "A server keeps the outcomes of functions and writes there, and no permission covers it. Give that server an administrator's token for its store"
+  ],
   [
     Object.values(SystemKeys.perCollection),
     `Ask an administrator for permission to use this collection ("read", "write")`

@@ -2,13 +2,18 @@
  * Tests `login.disconnect`, and what a client receives again when it reconnects to renew its login. Runs in simulated
  * time. `page` opens a browser client, and a lookup is a call of the application's `authenticate`.
  */
-import { Clock, Effect } from "effect"
+import { Clock, Effect, Layer, Schema } from "effect"
 import { expect, it } from "vitest"
-import { Tx } from "@weft/domain"
+import { DMap, Partitions, Store, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import * as FarStore from "@weft/domain/test/FarStore"
 import { logLength } from "../../src/auth/disconnects.ts"
 import * as Login from "../../src/Login.ts"
 import { fill, permissions, posts, remote } from "../support/blog.ts"
 import { everyone, forEver, onSite } from "../support/simulatedSite.ts"
+
+const log = DMap.make("weft.disconnects", { key: Schema.Int, value: Schema.String, partitionBy: "local" })
 
 const oneSecond = Effect.sleep(1000)
 
@@ -36,6 +41,43 @@ it("disconnect ends the connections of one user on all servers, if its transacti
     expect(pages.map(({ state }) => state())).toEqual(["denied", "denied", "connected"])
   })
 })
+
+it.for(["as a partition", "by its URL, before it was a partition"])(
+  "disconnect refuses all partitions but the one that a server has opened %s",
+  (how) =>
+    onSite(everyone, function* ({ login, page, serve }) {
+      const backends = [0, 1].map(() => Layer.succeed(Backend, FarStore.remote(MemoryBackend.make())))
+      class Bank extends Partitions.Service<Bank>()("Bank", { count: 2, backend: (index) => backends[index]! }) {}
+      if (how !== "as a partition") yield* serve("one", {}, Layer.fresh(Store.layer(backends[0]!)))
+      const bank = Layer.succeedContext(yield* Layer.build(Bank.layer))
+      const at = (index: number) => Layer.provide(Bank.at(index), bank)
+      const logOut = (index: number) => Effect.provide(login.disconnect("ada"), at(index))
+      yield* how === "as a partition" ? serve("one", {}, at(0)) : oneSecond
+      yield* logOut(0)
+      const { sockets } = yield* page("ada")
+      yield* oneSecond
+      for (const other of [at(1), Layer.fresh(Store.layer(backends[1]!))])
+        expect((yield* Effect.flip(Effect.provide(login.disconnect("ada"), other))).reason).toMatchObject({
+          code: "NeedsOwnStore"
+        })
+      yield* Effect.andThen(logOut(0), oneSecond)
+      expect(sockets).toHaveLength(2)
+      // The server starts a lost log again.
+      yield* Effect.andThen(Effect.provide(log.clear, at(0)), oneSecond)
+      yield* logOut(0)
+    })
+)
+
+it("a server that starts the log of its partition disconnects no user, and writes to no other store", () =>
+  onSite(everyone, function* ({ page, serve, store }) {
+    yield* serve("one")
+    const { sockets } = yield* page("ada")
+    yield* oneSecond
+    class Bank extends Partitions.Service<Bank>()("Bank", { count: 1, backend: () => Layer.succeed(Backend, store) }) {}
+    // This fails if the store has data.
+    yield* Effect.provide(Bank.all(oneSecond), Bank.layer)
+    expect(sockets).toHaveLength(1)
+  }))
 
 it.for(["a login that is being checked", "a login whose log entry is truncated"])("disconnect also ends %s", (kind) => {
   const { lookUp, valid } = sessionsOf("ada")

@@ -1,7 +1,7 @@
 /** Tests a web server with a login that reaches its store as the user "web". Runs in simulated time. */
-import { Clock, Effect, Layer, Logger, References, Schema } from "effect"
+import { Clock, Effect, Layer, Logger, Redacted, References, Schema } from "effect"
 import { expect, it } from "vitest"
-import { DMap, Migrations, Store } from "@weft/domain"
+import { DMap, Migrations, Partitions, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { fromCounter, type Value } from "@weft/domain/core/values/Value"
@@ -9,12 +9,16 @@ import { denied } from "@weft/domain/internal/errors"
 import { Operation } from "@weft/domain/unstable"
 import { disconnect } from "../../src/auth/disconnects.ts"
 import { covers } from "../../src/auth/needs.ts"
+import * as Collections from "../../src/Collections.ts"
 import * as Permissions from "../../src/Permissions.ts"
-import { remote } from "../support/blog.ts"
+import { tokenOf } from "../client/simulation/Cluster.ts"
+import { blog, likes, remote } from "../support/blog.ts"
 import { reasonOf } from "../support/endUsers.ts"
 import { everyone, onSite } from "../support/simulatedSite.ts"
 
 const oneSecond = Effect.sleep(1000)
+
+const withWrites = { like: blog.like, likes }
 
 const log = "weft.disconnects"
 const grant = (entry: typeof Permissions.Entry.Type) => Permissions.permissions.set("web", entry)
@@ -64,6 +68,34 @@ it("follows disconnects with `read`, calls disconnect with `write`, and gets not
     expect([covered(entry, true), covered({ read: [log] }, false)]).toEqual([[log], [log]])
     expect([covered({ read: [log] }, true), covered({ write: ["*"] }, false)]).toEqual([[], []])
   }))
+
+it.for(["read", "write"])("needs `write` to accept disconnects in its partition, and has `%s`", (permission) =>
+  onSite(everyone, function* ({ locally, login, serve, store, storeOfUser }) {
+    class Bank extends Partitions.Service<Bank>()("Bank", { count: 1, backend: () => Layer.succeed(Backend, store) }) {}
+    yield* Effect.provide(Bank.all(grant({ [permission]: [log] })), Bank.layer)
+    const lines: Array<string> = []
+    yield* logTo(lines)(Effect.andThen(serve("one", {}, yield* storeOfUser("web")), oneSecond))
+    expect(yield* Effect.isSuccess(locally(login.disconnect("ada")))).toBe(permission === "write")
+    expect(lines.filter((line) => line.includes(`{ "write": ["${log}"] }`))).toHaveLength(Number(permission === "read"))
+  })
+)
+
+it("advises an administrator's token for a function or a write, which no permission allows", () =>
+  onSite(
+    everyone,
+    function* ({ locally, serve, service, storeOfUser }) {
+      yield* locally(grant({ write: ["*"] }))
+      yield* serve("one", { login: undefined, token: Redacted.make(tokenOf("ada")) }, yield* storeOfUser("web"))
+      const { use } = yield* service("ada")
+      const { like, likes } = Collections.remote(withWrites)
+      for (const call of [like({}), likes.addAndGet(1)])
+        expect(yield* reasonOf(use(call))).toMatchObject({
+          _tag: "Denied",
+          message: expect.stringMatching(/weft\.calls.*an administrator's token/)
+        })
+    },
+    withWrites
+  ))
 
 // The first read outlasts the short outage, and times out in the long one.
 it.for([
