@@ -157,6 +157,34 @@ tests:
             exp_annotations:
               summary: "No server can check the store in time, so the alerts on its problems are blind. Run weft problems."
   - input_series:
+      - {
+          series: 'weft_problems{store="tasks",kind="failing",subject="job",level="error",collection="mails"}',
+          values: 1x22
+        }
+      - { series: 'weft_problems{store="tasks",kind="overdue",subject="lock",level="warning"}', values: 1x22 }
+      - { series: 'weft_problems_measured{job="weft"}', values: 1x22 }
+      - { series: 'weft_problems_measured{job="weft",store="payroll"}', values: 0x22 }
+    interval: 1m
+    alert_rule_test:
+      - alertname: WeftProblem
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { store: tasks, kind: failing, subject: job, collection: mails, severity: critical }
+            exp_annotations:
+              summary: "failing job in mails of the store tasks. Run weft problems --module."
+      - alertname: WeftWarning
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { store: tasks, kind: overdue, subject: lock, severity: warning }
+            exp_annotations:
+              summary: "overdue lock of the store tasks. Run weft problems --module."
+      - alertname: WeftProblemsNotMeasured
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { job: weft, store: payroll, severity: warning }
+            exp_annotations:
+              summary: "No server can check the store payroll in time, so the alerts on its problems are blind. Run weft problems --module."
+  - input_series:
       - { series: 'weft_raft_near_limit{instance="host",node="b",limit="heap"}', values: 0 0 1x20 }
       - { series: 'weft_raft_near_limit{instance="host",node="b",limit="certificate"}', values: 0x22 }
     interval: 1m

@@ -68,21 +68,22 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} could not use new tokens or certificates, and keeps the old ones. Read its log."
       # These cover everything that the dashboard and `weft problems` list: failing, dead and late jobs, stuck locks, hot keys and more.
+      # Only a named store has the label `store`.
       - alert: WeftProblem
-        expr: max by (job, kind, subject, collection) (weft_problems{level="error"}) > 0
+        expr: max by (job, store, kind, subject, collection) (weft_problems{level="error"}) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the dashboard, or run weft problems."
+          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}{{ with $labels.store }} of the store {{ . }}. Run weft problems --module.{{ else }}. Open the dashboard, or run weft problems.{{ end }}"
       - alert: WeftWarning
-        expr: max by (job, kind, subject, collection) (weft_problems{level="warning", kind!="paused"}) > 0
+        expr: max by (job, store, kind, subject, collection) (weft_problems{level="warning", kind!="paused"}) > 0
         for: 15m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}. Open the dashboard, or run weft problems."
+          summary: "{{ $labels.kind }} {{ $labels.subject }}{{ with $labels.collection }} in {{ . }}{{ end }}{{ with $labels.store }} of the store {{ . }}. Run weft problems --module.{{ else }}. Open the dashboard, or run weft problems.{{ end }}"
       - alert: WeftProblemsNotMeasured
-        expr: max by (job) (weft_problems_measured) == 0
+        expr: max by (job, store) (weft_problems_measured) == 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "No server can check the store in time, so the alerts on its problems are blind. Run weft problems."
+          summary: "No server can check the store{{ with $labels.store }} {{ . }}{{ end }} in time, so the alerts on its problems are blind. Run weft problems{{ if $labels.store }} --module{{ end }}."

@@ -41,7 +41,7 @@ const markerIn = (tx: TxView): Marker | undefined => {
 }
 
 /** The Schemas of the collections whose names begin with `weft.tenants.`, which only a directory has. */
-const directorySchemas = {
+export const directorySchemas = {
   start: perCollection.schemas + encodePart("weft.tenants."),
   end: perCollection.schemas + encodePart("weft.tenants/"),
   limit: 1

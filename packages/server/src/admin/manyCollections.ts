@@ -7,6 +7,8 @@ import { withoutPatterns } from "./Viewer.ts"
 /** How many collections are read concurrently. A remote store batches their reads, so 1,000 cost few round trips. */
 export const manyConcurrently = { concurrency: 128 }
 
+export const isQueue = (kind: string): boolean => kind === "DQueue" || kind.startsWith("DPriorityQueue")
+
 const rangesOfTupleSpace = (name: string) => {
   const { dead, delayed, inFlight, tuples } = SpaceStatus.keysOf(name)
   return [tuples, delayed, inFlight, dead].map(keysWithin)

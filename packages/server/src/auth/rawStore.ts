@@ -4,6 +4,7 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import type { HashSet } from "effect/HashSet"
 import * as Layer from "effect/Layer"
 import * as RpcMiddleware from "effect/rpc/RpcMiddleware"
 import { denied } from "@weft/domain/internal/errors"
@@ -44,10 +45,12 @@ export const layerRawStoreGuard: Layer.Layer<RawStoreGuard> = Layer.sync(RawStor
     )
 })
 
+type StoredName = readonly [storeKey: string, name: string | undefined]
+
 /**
  * The names of the collections that `weft serve --module` offers, for its HTTP port. `undefined` if the server offers
  * the raw store.
  */
-export const OfferedNames = Context.Reference<ReadonlySet<string> | undefined>("@weft/server/OfferedNames", {
+export const OfferedNames = Context.Reference<HashSet<StoredName> | undefined>("@weft/server/OfferedNames", {
   defaultValue: () => undefined
 })

@@ -23,12 +23,15 @@ import * as FarStore from "@weft/domain/test/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as Sim from "@weft/domain/testing/Sim"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
+import { jobGauges } from "../../src/admin/jobGauges.ts"
 import { survey } from "../../src/admin/manyCollections.ts"
+import { problemGauges } from "../../src/admin/problemGauges.ts"
 import { manyNames } from "../../src/admin/problems/names.ts"
 import { checkStore, statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
 import { Access } from "../../src/auth/Access.ts"
 import { problemLine } from "../../src/protocol/operators/problemLine.ts"
+import { metricsWithoutKeys } from "../../src/monitoring/withoutKeys.ts"
 import { scrape } from "../support/scrape.ts"
 
 const { Archive, Backup, Catalog, Migrations, Store } = Weft
@@ -128,6 +131,35 @@ simulate("/metrics reads no cell of a dropped collection", function* (server) {
   const { cells } = yield* scrape(server)
   expect(cells.filter((cell) => cell.includes("cart/"))).toEqual([])
   expect(cells.length).toBeLessThanOrEqual(100)
+})
+
+simulate("/metrics writes nothing to a named store, and gives up on one that hangs", function* (server) {
+  const items = DQueue.make("items", { value })
+  const codes = DMap.make("codes", { key, value, timeToLive: 1000 })
+  const mails = DJobs.make("mails", { value })
+  yield* on(server, Effect.all([items.offer(1, { timeToLive: 1000 }), codes.set(1, 1), mails.add(1, { delay: 1000 })]))
+  yield* Effect.sleep("1 hour")
+  const version = Effect.map(server.read({ keys: [], ranges: [] }), (reply) => reply.version)
+  const before = yield* version
+  const measure = Effect.fnUntraced(
+    function* (backend: Server) {
+      const named = { key: "@weft/Store/tasks", name: "tasks", store: yield* on(backend, Store) }
+      const gauges = Effect.all([yield* jobGauges(named), yield* problemGauges(Effect.succeed([]), named)])
+      // A cleanup would run in the background.
+      return yield* Effect.tap(metricsWithoutKeys(Effect.asVoid(gauges)), Effect.sleep("1 minute"))
+    },
+    Effect.provideService(Backend, MemoryBackend.make())
+  )
+  const text = yield* Effect.scoped(measure(server))
+  expect(text).toContain('weft_problems_measured{store="tasks"} 1')
+  expect(text).not.toContain('collection="items"')
+  expect(yield* version).toBe(before)
+  const hanging = {
+    ...FarStore.uncached(server),
+    read: () => Effect.never,
+    capabilities: { ...server.capabilities, followsMoves: true }
+  }
+  expect(yield* Effect.scoped(measure(hanging))).toContain('weft_problems_measured{store="tasks"} 0')
 })
 
 // The probes duplicate the key layout of each kind of collection. These tests fail if a layout changes.

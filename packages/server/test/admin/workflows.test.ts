@@ -301,7 +301,7 @@ it("the dashboard and the metrics show workflows apart from job queues, with pag
       expect(yield* whyNot(ada["Admin.changeExecution"]({ queue, id, action: "abort" }))).toContain("may not write")
       expect(yield* whyNot(ada["Admin.resumeFailed"]({ queue }))).toContain("may not write")
 
-      const gauges = yield* Effect.andThen(Effect.flatten(Effect.provide(jobGauges, backend)), Metric.snapshot).pipe(
+      const gauges = yield* Effect.andThen(Effect.flatten(Effect.provide(jobGauges(), backend)), Metric.snapshot).pipe(
         Effect.provideService(Metric.MetricRegistry, new Map())
       )
       expect(

@@ -141,7 +141,11 @@ describe("weft serve", () => {
         expect(yield* setAsBob("--skip-permissions")).toMatchObject({ exitCode: 0 })
         expect((yield* setAsBob("--skip-permissions", ...moduleOf("lockModule.ts"))).errors).toContain("only its API")
         const publicMetrics = ["--http-port", "0", "--http-host", "0.0.0.0"]
-        expect(yield* refusalOf(...own, "--skip-permissions", ...publicMetrics)).toContain("Anyone who reaches 0.0.0.0")
+        expect(yield* refusalOf(...own, "--skip-permissions", ...publicMetrics)).toContain("add --allow-anyone")
+        // The advice works, and leaves the certificates in force.
+        expect((yield* setAsBob("--admin", "ada", "--http-host", "0.0.0.0", "--allow-anyone")).errors).toContain(
+          "may not"
+        )
       })
     ))
 

@@ -7,15 +7,17 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { HttpServer } from "effect/http/HttpServer"
 import { expect, it } from "vitest"
-import { DJobs, DRef, Migrations, Store } from "@weft/domain"
+import { DJobs, DPriorityQueue, DQueue, DRef, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { storeError, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as StoreError from "@weft/domain/StoreError"
 import * as RaftBackend from "@weft/backends/RaftBackend"
 import { makeCluster } from "@weft/backends/test/raftCluster"
+import * as FarStore from "@weft/domain/test/FarStore"
 import { until } from "@weft/domain/test/until"
 import { jobGauges } from "../../src/admin/jobGauges.ts"
+import { Remote } from "../../src/client/Remote.ts"
 import * as Monitoring from "../../src/Monitoring.ts"
 import { metricsWithoutKeys } from "../../src/monitoring/withoutKeys.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
@@ -78,6 +80,63 @@ it("shows the depth and the age of every job queue of its store, although no wor
         'weft_problems{kind="failing",subject="job",level="error",collection="mails"} 1',
         "weft_problems_measured 1"
       ])
+    })
+  ))
+
+it("shows the depth of every queue, with its delayed and leased items", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeed(Backend, MemoryBackend.make())
+      const value = Schema.Int
+      const [plain, empty] = [DQueue.make("plain", { value, capacity: 9 }), DQueue.make("empty", { value })]
+      const urgent = DPriorityQueue.make("urgent", { value, first: "highest" })
+      const fill = Effect.all([plain.offerAll([1, 2]), plain.offer(3, { delay: "1 hour" }), urgent.offer(1)])
+      const { get } = yield* monitor(backend)
+      const { text } = yield* Effect.all([fill, empty.offer(1), empty.take]).pipe(
+        Effect.andThen(plain.process(() => get("/metrics"))),
+        Effect.provide(Store.layer(backend))
+      )
+      expect(text.match(/^weft_queue_items.*/gm)!.toSorted()).toEqual([
+        'weft_queue_items{queue="empty"} 0',
+        'weft_queue_items{queue="plain"} 3',
+        'weft_queue_items{queue="urgent"} 1'
+      ])
+    })
+  ))
+
+class Tasks extends Store.named<Tasks>()("tasks") {}
+class Payroll extends Store.named<Payroll>()("payroll") {}
+
+it("measures its named stores, although one is down", () =>
+  run(
+    Effect.gen(function* () {
+      const [tasks, payroll] = [MemoryBackend.make(), MemoryBackend.make()]
+      const value = Schema.Int
+      const mails = DJobs.make("mails", { value, retry: Schedule.recurs(0) })
+      const items = DQueue.make("items", { value })
+      const fill = Effect.all([mails.add(1), Effect.flip(mails.process(() => Effect.fail("no"))), items.offer(1)])
+      yield* Effect.provide(fill, Store.layer(Layer.succeed(Backend, tasks)))
+      const down = { ...FarStore.uncached(payroll), read: () => Effect.fail(unavailable("Gone")) }
+      const stores = Layer.mergeAll(
+        MemoryBackend.layer(),
+        Payroll.layer(Layer.succeed(Backend, down), { reportInterval: 0 }),
+        Tasks.layer(Layer.succeed(Backend, tasks), { reportInterval: 0 }),
+        Layer.succeed(Context.Service<never, object>(Remote.key), {})
+      )
+      const { text } = yield* Effect.scoped(Effect.flatMap(monitor(stores), ({ get }) => get("/metrics")))
+      expect(text).toContain('weft_jobs{store="tasks",queue="mails",state="dead"} 1')
+      expect(text).toContain('weft_queue_items{store="tasks",queue="items"} 1')
+      expect(text).toContain(
+        'weft_problems{store="tasks",kind="failing",subject="job",level="error",collection="mails"} 1'
+      )
+      for (const name of ["weft_jobs_measured", "weft_problems_measured"])
+        expect(
+          text
+            .split("\n")
+            .filter((line) => line.startsWith(name))
+            .toSorted()
+        ).toEqual([`${name} 1`, `${name}{store="payroll"} 0`, `${name}{store="tasks"} 1`])
+      expect(text).not.toMatch(/_total\{store=/)
     })
   ))
 
@@ -164,7 +223,7 @@ it("survives malformed HTTP requests", { timeout: 1_200_000 }, () =>
 it("the metrics include over 1,000 job queues, and omit a queue that was dropped", () =>
   Effect.gen(function* () {
     const mails = DJobs.make("mails", { value: Schema.Int })
-    const scrape = Effect.flatMap(jobGauges, metricsWithoutKeys)
+    const scrape = Effect.flatMap(jobGauges(), metricsWithoutKeys)
     yield* mails.add(1)
     expect(yield* scrape).toContain('queue="mails"')
     const measured = { counts: Effect.succeed(yield* mails.counts), oldestAgeMillis: Effect.succeed(0) }

@@ -2,6 +2,7 @@
 import { Effect, Metric } from "effect"
 import { Backend } from "@weft/domain/Backend"
 import { format } from "@weft/domain/core/keys/KeyDecode"
+import { withoutLabelLimits } from "@weft/domain/internal"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { jobGauges } from "../../src/admin/jobGauges.ts"
 import { problemGauges } from "../../src/admin/problemGauges.ts"
@@ -19,7 +20,7 @@ export const scrape = Effect.fnUntraced(
         cells.push(...[...present, ...reply.ranges.flat().map(({ key }) => key)].map((key) => format(key)))
         return reply
       })
-    const gauges = Effect.all([jobGauges, problemGauges(Effect.succeed([]))])
+    const gauges = Effect.all([jobGauges(), problemGauges(Effect.succeed([]))])
     yield* Effect.all(yield* Effect.provideService(gauges, Backend, { ...far, read }), { concurrency: 2 })
     const series = (yield* Metric.snapshot).flatMap(({ attributes, id, state }) =>
       "value" in state ? [{ id, attributes, value: state.value }] : []
@@ -31,6 +32,6 @@ export const scrape = Effect.fnUntraced(
   Effect.scoped,
   Effect.provideServiceEffect(
     Metric.MetricRegistry,
-    Effect.sync(() => new Map())
+    Effect.sync(() => withoutLabelLimits(new Map()))
   )
 )

@@ -83,6 +83,8 @@ interface Entry {
 export class DueWork {
   /** Runs after the tasks when the store closes, and has its own time limit. `SessionWatch.ts` sets it. */
   lastStep: Effect.Effect<void> = Effect.void
+  /** Set in a store that only observes, and so must not write. Other processes then do the work. */
+  isDisabled = false
   private readonly engine: StoreClient
   private readonly entries = new Map<Key, Entry>()
   /** The alarms for each `Clock`. There are several only in tests. */
@@ -103,6 +105,7 @@ export class DueWork {
    * that is new to this process also runs immediately.
    */
   schedule(task: CleanupTask, dueMillis: number, clock: Clock.Clock, cause: EvictionCause): void {
+    if (this.isDisabled) return
     const entry = this.entries.get(task.key) ?? this.add(task, clock)
     // If the task has its handle again, the alarm must be set anew, so that it lets go of that handle in time.
     const regainsHandle = entry.task.withoutHandle === undefined && task.withoutHandle !== undefined

@@ -17,11 +17,11 @@ const invalid = (why: string, advice: string) => invalidInput(`${why}. The serve
 
 const memberOf = (handle: unknown) => kinds.map((kind) => kind.memberOf(handle)).find(Predicate.isNotUndefined)
 
-/**
- * Whether a member (an offered collection, lock, tuple space or function) is in the served store, and not in a named
- * one.
- */
-export const isInServedStore = (handle: unknown): boolean => (memberOf(handle)!.store ?? Store).key === Store.key
+/** Returns the key of the store of a member: an offered collection, lock, tuple space or function. */
+export const storeKeyOf = (handle: unknown): string => (memberOf(handle)!.store ?? Store).key
+
+/** Whether a member is in the served store, and not in a named one. */
+export const isInServedStore = (handle: unknown): boolean => storeKeyOf(handle) === Store.key
 
 /**
  * Builds the module's `layer` on the served store. The types of a module are gone when it runs, so this checks only the
