@@ -39,7 +39,7 @@ const isMeasured = Metric.gauge("weft_jobs_measured", { description: "1 if all q
 
 const executions = Metric.gauge("weft_workflows", { description: "Executions of a workflow in a state" })
 
-const items = Metric.gauge("weft_queue_items", { description: "Items of a queue: available, delayed or leased" })
+const items = Metric.gauge("weft_queue_items", { description: "Items of a queue: available, delayed, leased or dead" })
 
 const measureItems = ({ calm, name }: InspectSurvey.Surveyed) =>
   Effect.map(calm?.isEmpty === true ? Effect.succeed(0) : InspectItems.count(name), (count) =>

@@ -30,7 +30,7 @@ const setUp = Effect.map(directory, (folder) => {
     const backup = yield* weft("backup", join(folder, `${backups++}.backup`), "--store", store, "--json")
     const { leftOut = [] } = JSON.parse(backup.printed)
     const problems = yield* weft("problems", "--store", store, "--json")
-    expect(problems.printed).toBe(leftOut.length === 0 ? "" : JSON.stringify({ leftOut }))
+    expect(problems.printed).toBe("")
     for (const { errors, exitCode } of [backup, problems, yield* weft("problems", "--store", store)])
       expect([exitCode, /Left out: (.*)\. To .* --module/.exec(errors)?.[1] ?? ""]).toEqual([0, leftOut.join(", ")])
     return leftOut
