@@ -190,6 +190,9 @@ const participants = [
 /** Any process cleans up after any other, also one that has no jobs. So these files know the cells of jobs. */
 const cleanups = ["data/sessions/cleanup.ts", "data/expiry/sweep.ts"]
 
+/** The worker of a subscription holds a lock. */
+const topicWorker = "data/collections/topic/storeWorker.ts"
+
 const domainLayer = (path: string): OxlintOverride =>
   layer("domain", [path.replace(/\/$/, "/**")], laterThan(path), ...(path.startsWith("stm/") ? [] : [attempt]))
 
@@ -247,6 +250,7 @@ const layers = [
   layer("domain", ["data/leases/*"], laterThan("data/leases/"), attempt, onlySharedParts),
   ...participants.map((files) => layer("domain", [files], laterThan(files))),
   ...cleanups.map((file) => layer("domain", [file], laterThan(file, "work/jobs/stored/"), attempt)),
+  layer("domain", [topicWorker], laterThan(topicWorker, "data/locks/"), attempt),
   ...Object.keys(serverArrows).map((folder) => layer("server", [`${folder}/**`], serverBan(folder))),
   ...Object.keys(serveArrows).map((folder) =>
     layer("server", [`serve/${folder}/*`], serverBan("serve"), serveBan(folder))

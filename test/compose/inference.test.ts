@@ -194,7 +194,7 @@ it("a handler's Scope is not its caller's", () => {
     queue.process(handler),
     space.worker([1], handler),
     space.process([1], handler),
-    Effect.flatMap(subscription, ({ process }) => process(handler))
+    Effect.flatMap(subscription, ({ process, worker }) => Effect.all([process(handler), worker(handler)]))
   ])
   expectTypeOf<Effect.Services<typeof all>>().toEqualTypeOf<Store>()
 })

@@ -44,13 +44,17 @@ for (const [side, on] of Object.entries({ local: api, remote: Collections.remote
     }).pipe(Effect.scoped, Effect.provide(connected))
   )
 
-  it.live(`the handler of a ${side} subscription has a Scope`, () =>
+  it.live(`the handlers of a ${side} subscription have a Scope, and name their message`, () =>
     Effect.gen(function* () {
       const released: Array<unknown> = []
       const subscription = yield* on.topic.subscribe("mailer")
       yield* on.topic.publish(1)
       yield* subscription.process(() => acquire(released))
-      expect(released).toMatchObject([{ collection: "topic", subscription: "mailer" }])
+      yield* on.topic.publish(2)
+      yield* Effect.forkChild(subscription.worker(() => acquire(released)))
+      yield* until(Effect.sync(() => released.length === 2))
+      const ofMessage = { collection: "topic", subscription: "mailer", work: expect.stringMatching(/^message \d+\.0$/) }
+      expect(released).toEqual([ofMessage, { ...ofMessage, delivery: 1 }])
     }).pipe(Effect.provide(connected))
   )
 }

@@ -5,7 +5,7 @@
  */
 import { type Key, type KeySpan, keysWithin, prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode, encodePart, encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
-import { modeKinds, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { modeKinds, modesRoot, mutexTree, topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
 import * as LockCells from "@weft/domain/core/locks/LockCells"
 import { IS, IX, type Mode, S, X } from "@weft/domain/core/locks/LockRules"
 import * as SystemKeys from "@weft/domain/core/SystemKeys"
@@ -38,9 +38,9 @@ const prefixesOf = (names: ReadonlyArray<string>): ReadonlyArray<Key> =>
 export const collectionRoots = ["", ...Object.values(SystemKeys.perCollection)]
 
 /** The keys that begin with `root` and `prefix`, without the reserved names. */
-const unreserved = (root: Key, prefix: Key): ReadonlyArray<KeySpan> => {
+const unreserved = (root: Key, prefix: Key, reservedPrefix = reserved): ReadonlyArray<KeySpan> => {
   const { end, start } = keysWithin(root + prefix)
-  const reservedRange = keysWithin(root + encodeStringPrefix(reserved))
+  const reservedRange = keysWithin(root + encodeStringPrefix(reservedPrefix))
   const before = { start, end: end < reservedRange.start ? end : reservedRange.start }
   const after = { start: start > reservedRange.end ? start : reservedRange.end, end }
   return [before, after].filter((range) => range.start < range.end)
@@ -82,8 +82,8 @@ const subtreeTickets = (name: string, ancestors: ReadonlyArray<Key>, node: Key):
   return [fullAccess(tree + encodeStringPrefix(node)), { writable: inModes(IS, IX), readable: inModes(S, X) }]
 }
 
-/** The tickets of locks on paths, mutexes, semaphores and locks with modes. */
-export const ticketRanges = ({ coordination = [], locks = [] }: Permissions): TicketRanges => {
+/** The tickets of locks on paths, mutexes, semaphores, locks with modes, and the workers of topics. */
+export const ticketRanges = ({ coordination = [], locks = [], write = [] }: Permissions): TicketRanges => {
   const pathTickets = locks.flatMap(({ path, tree = defaultTree }) => {
     const steps = stepsOf(path)
     if (steps.length === 0) return prefixesOf([tree]).map((prefix) => fullAccess(LockCells.root + prefix))
@@ -96,6 +96,9 @@ export const ticketRanges = ({ coordination = [], locks = [] }: Permissions): Ti
     ...subtreeTickets(mutexTree, [""], name),
     ...modeKinds.map((kind) => fullAccess(modesRoot + encodePart(kind) + name))
   ])
-  const all = [...pathTickets, ...primitiveTickets]
+  const topicTickets = prefixesOf(write.map((name) => topicTreePrefix + name)).flatMap((tree) =>
+    unreserved(LockCells.root, tree, topicTreePrefix + reserved)
+  )
+  const all = [...pathTickets, ...primitiveTickets, { writable: topicTickets, readable: topicTickets }]
   return { writable: all.flatMap(({ writable }) => writable), readable: all.flatMap(({ readable }) => readable) }
 }

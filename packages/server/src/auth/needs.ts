@@ -5,6 +5,7 @@
  */
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
+import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
 import { isAnonymous } from "./userNames.ts"
 
 /** Collections whose names begin with this belong to the server. No permission covers them, except for the next. */
@@ -82,6 +83,9 @@ export const stepsOf = (path: string): ReadonlyArray<string> => path.split("/").
 export const covers = (permissions: Permissions, need: Need): boolean => {
   const { coordination = [], functions = [], locks = [], read = [], write = [] } = permissions
   if (need.kind === "lock") {
+    // The locks of a topic's workers belong to that topic.
+    if (need.tree.startsWith(topicTreePrefix))
+      return covers(permissions, { kind: "collection", name: need.tree.slice(topicTreePrefix.length), isWrite: true })
     return locks.some(
       ({ path, tree = defaultTree }) =>
         matches(tree, need.tree) && stepsOf(path).every((step, i) => step === need.path[i])

@@ -9,16 +9,38 @@ import { pinnedTo } from "../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { requireKnownOptions, asHandler } from "@weft/domain/internal/client"
+import { encode } from "@weft/domain/core/keys/KeyCodec"
+import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
+import { Description } from "@weft/domain/internal"
+import {
+  asHandler,
+  callSite,
+  Definition,
+  messageAnnotations,
+  requireKnownOptions,
+  runItemWorker,
+  subscriptionLabelOf,
+  SubscriptionWorker,
+  type TreeDescription
+} from "@weft/domain/internal/client"
 import { beginWait } from "../client/outageRetries.ts"
 import { isOutage } from "@weft/domain/internal/errors"
+import { connectionStateOf } from "./leases.ts"
+import { Grant, requestFields, requesting } from "./locks/fields.ts"
+import { anyLock, type Queue } from "./locks/RemoteHold.ts"
+import { releaseCall } from "./locks/sessionTable.ts"
 
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
 /** The internal methods of a real topic that the server needs. */
 interface LocalTopic<A> extends DTopic<A, any> {
-  readonly subscription: (name: string, keepsEpoch?: boolean) => Subscription<A, any>
+  readonly subscription: (
+    name: string,
+    keepsEpoch?: boolean
+  ) => Pick<Subscription<A, any>, "remove" | "seek" | "take"> & {
+    readonly nextId: (known?: string) => Effect.Effect<string, StoreError, any>
+  }
   readonly messagesFrom: (
     from: Start | undefined
   ) => Effect.Effect<
@@ -26,6 +48,24 @@ interface LocalTopic<A> extends DTopic<A, any> {
     StoreError,
     any
   >
+}
+
+/** The operations on the lock that the active worker of a subscription holds. */
+const lockTable = (h: DTopic<any, any>) => {
+  let tree: TreeDescription | undefined
+  const treeOf = (): TreeDescription =>
+    (tree ??= { kind: "tree", name: topicTreePrefix + h.name, store: Description.of(h)!.base.store })
+  return {
+    lock: rpc(
+      "wait",
+      { name: Schema.String, ...requestFields },
+      Schema.Option(Grant),
+      ({ name, ...request }, { locks }) =>
+        locks.tree(treeOf()).acquire({ ...request, read: [], write: [encode([name])] }),
+      { ...requesting, permission: "write" }
+    ),
+    release: releaseCall()
+  }
 }
 
 const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
@@ -56,6 +96,10 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
       Effect.asVoid(h.subscribe(p.name, { from: p.from }))
     ),
     next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
+    nextId: rpc("wait", { ...name, known: Schema.optional(Schema.String) }, Schema.String, (p) =>
+      h.subscription(p.name).nextId(p.known)
+    ),
+    ...lockTable(h),
     // Moves the subscription past a message, if that is still its next one. `hasMissed` is the flag of that message, as
     // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
     done: rpc(
@@ -103,25 +147,64 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>
 }
 
-const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>): RemoteTopic<A> => {
-  const topic = name
-  const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
-  const subscription = (remote: RemoteShape, name: string): RemoteSubscription<A> => ({
+const subscriptionHandle = <A>(
+  { connection, name: topic, send, store }: Stub<TopicTable<A>>,
+  remote: RemoteShape,
+  name: string
+): RemoteSubscription<A> => {
+  const next = Effect.map(pinnedTo(remote, beginWait(connection, send("next", { name }))), (message) => {
+    const done = pinnedTo(remote, send("done", { name, position: message.position, hasMissed: message.hasMissed }))
+    // Idempotent, so it is also repeated after `CommitUnknown`.
+    return { message, acknowledge: remote.outages.retry(done, isOutage) }
+  })
+  const pinned = Effect.succeed(remote)
+  const queue: Queue = {
+    connection: pinned,
+    store: store!,
+    kind: "lock",
+    label: `lock tree "${topicTreePrefix}${topic}"`,
+    release: (payload) => send("release", payload)
+  }
+  const source = {
+    label: subscriptionLabelOf(topic, name),
+    next,
+    nextId: (known?: string) => pinnedTo(remote, beginWait(connection, send("nextId", { name, known }))),
+    withLock: anyLock(queue, (request) => pinnedTo(remote, send("lock", { name, ...request }))).withLock,
+    outages: remote.outages,
+    grace: Effect.map(remote.session(store), (session) => session.connection.grace),
+    isClosing: remote.outages.owner.isClosed
+  }
+  return {
     name,
     process: (handler) =>
-      Effect.flatMap(pinnedTo(remote, beginWait(connection, send("next", { name }))), (message) =>
+      Effect.flatMap(next, ({ acknowledge, message }) =>
         Effect.tap(
-          Effect.suspend(() => asHandler(handler(message), { collection: topic, subscription: name })),
-          // Idempotent, so it is also repeated after `CommitUnknown`.
-          remote.outages.retry(
-            pinnedTo(remote, send("done", { name, position: message.position, hasMissed: message.hasMissed })),
-            isOutage
-          )
+          Effect.suspend(() => asHandler(handler(message), messageAnnotations(topic, name, message.position))),
+          acknowledge
         )
       ),
+    worker: (handler, options) => {
+      const definition = Definition.ofHandler(topic, handler, callSite(), "topic")
+      const state = { name: topic, label: source.label, ...connectionStateOf(pinned) }
+      return Effect.suspend(() =>
+        new SubscriptionWorker(source).run(definition, options, (leases, worker) =>
+          runItemWorker(
+            { ...state, ...leases },
+            ({ deliveries, message }) =>
+              asHandler(handler(message), messageAnnotations(topic, name, message.position, deliveries)),
+            worker
+          )
+        )
+      )
+    },
     seek: (to) => pinnedTo(remote, send("seek", { name, to })),
     remove: pinnedTo(remote, send("unsubscribe", { name }))
-  })
+  }
+}
+
+const topicHandle = <A>(stub: Stub<TopicTable<A>>): RemoteTopic<A> => {
+  const { connection, listen, name, send } = stub
+  const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
   return {
     name,
     publish: (value) => publishAll([value]),
@@ -135,7 +218,7 @@ const topicHandle = <A>({ connection, listen, name, send }: Stub<TopicTable<A>>)
       Effect.andThen(
         requireKnownOptions("`subscribe`", options, { from: true }),
         Effect.map(Effect.andThen(send("subscribe", { name, ...options }), connection), (remote) =>
-          subscription(remote, name)
+          subscriptionHandle<A>(stub, remote, name)
         )
       ),
     subscriptions: send("subscriptions", {}),

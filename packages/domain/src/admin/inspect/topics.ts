@@ -9,7 +9,8 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import * as Description from "../../data/collections/base/Description.ts"
 import { liveItems } from "../../data/collections/base/Items.ts"
 import { planPage } from "../../data/collections/map/pages.ts"
-import { cursorOf, publishedMillisOf, subscriptionPrefixOf } from "../../data/collections/topic/Cursor.ts"
+import { cursorOf, positionOf, publishedMillisOf, subscriptionPrefixOf } from "../../data/collections/topic/Cursor.ts"
+import { idOf } from "../../data/collections/topic/messageIds.ts"
 import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
@@ -51,7 +52,9 @@ export interface Lag {
   readonly unread: number
   /** Whether there may be more than were counted. */
   readonly hasMore: boolean
-  /** When the oldest of them was published. */
+  /** The id of the oldest of them. */
+  readonly next: string | undefined
+  /** When it was published. */
   readonly oldestMillis: number | undefined
 }
 
@@ -82,11 +85,13 @@ export const lags = (
           base.operation("lag", (tx): Lag => {
             const start = successor(items + cursor)
             const unread = liveItems(base, tx, { start, end: prefixEnd(items), limit })
+            const first = unread[0]?.key.slice(items.length)
             return {
               subscription: String(decodePart(key, prefix.length).part),
               unread: unread.length,
               hasMore: unread.length === limit,
-              oldestMillis: unread[0] && publishedMillisOf(unread[0].key.slice(items.length))
+              next: first === undefined ? undefined : idOf(positionOf(first)),
+              oldestMillis: first === undefined ? undefined : publishedMillisOf(first)
             }
           })
         ),

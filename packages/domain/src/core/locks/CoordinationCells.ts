@@ -28,6 +28,15 @@ export const mutexTree = "coordination"
 /** The lock tree of elections. */
 export const electionTree = "elections"
 
+/**
+ * Each topic has a lock tree, whose name is this prefix and the topic's name. The active worker of a subscription holds
+ * the path of one step, the subscription's name.
+ */
+export const topicTreePrefix = "weft.topic."
+
+/** Whether the locks of a tree choose an active instance. They are meant to be held, awaited and lost. */
+export const isLeadership = (tree: string): boolean => tree === electionTree || tree.startsWith(topicTreePrefix)
+
 /** The kinds of locks with modes. */
 export const modeKinds = ["semaphore", "lock with modes"] as const
 

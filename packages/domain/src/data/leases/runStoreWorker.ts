@@ -1,11 +1,11 @@
-/** Runs the `worker` of a queue or a tuple space in a process that has the store. */
+/** Runs the `worker` of a queue, a tuple space or a subscription in a process that has the store. */
 import * as Effect from "effect/Effect"
 import { removeSeriesIfDropped } from "../../backend/metricSeries.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
+import type { HolderSession } from "../../stm/client/cutOff.ts"
 import { refuseWorkerInTransaction } from "../../stm/context/onlyOutside.ts"
 import { storeIn, type StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Collection } from "../collections/base/Collection.ts"
-import type { Session } from "../sessions/Sessions.ts"
 import { type LocalWork, localWork } from "./LocalWork.ts"
 import { type ItemWorker, runItemWorker, type SlotLeases } from "./workerSlots.ts"
 
@@ -22,7 +22,7 @@ const inTenant = <H>({ end, take }: SlotLeases<H, unknown>, work: LocalWork): Sl
   end
 })
 
-export const runStoreWorker = <H extends { readonly session: Session }>(
+export const runStoreWorker = <H extends { readonly session: HolderSession }>(
   { base, label }: { readonly base: Collection<any>; readonly label: string },
   leases: SlotLeases<H, unknown>,
   handler: (held: H) => Effect.Effect<unknown, unknown, any>,

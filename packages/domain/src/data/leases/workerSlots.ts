@@ -8,6 +8,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import { identity } from "effect/Function"
 import { isOutage } from "../../backend/errors.ts"
 import type { Outages } from "../../backend/Outages.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -85,6 +86,8 @@ export const repeatSlot = <E, R>(turn: Effect.Effect<void, E, R>): Effect.Effect
 export interface ItemWorker<H> extends Pick<Lifecycle, "options"> {
   readonly definition: Definition
   readonly describe: (held: H) => NamedDelivery
+  /** Wraps the loop of each slot, for example in a lock. */
+  readonly around?: (slot: Effect.Effect<never, StoreError, any>) => Effect.Effect<never, StoreError, any>
 }
 
 interface ItemSource<H> extends SlotLeases<H, unknown>, Omit<Lifecycle, "options"> {
@@ -93,11 +96,11 @@ interface ItemSource<H> extends SlotLeases<H, unknown>, Omit<Lifecycle, "options
   readonly outages: Effect.Effect<Pick<Outages, "retry">, StoreError, any>
 }
 
-/** Implements the `worker` of queues and tuple spaces. */
+/** Implements the `worker` of queues, tuple spaces and subscriptions. */
 export const runItemWorker = <H extends Held>(
   source: ItemSource<H>,
   handler: (held: H) => Effect.Effect<unknown, unknown, any>,
-  { definition, describe, options }: ItemWorker<H>
+  { around = identity, definition, describe, options }: ItemWorker<H>
 ): Effect.Effect<never, StoreError, any> => {
   const { name } = source
   const logFailure = (held: H, cause: Cause.Cause<unknown>) => {
@@ -119,7 +122,7 @@ export const runItemWorker = <H extends Held>(
     Effect.flatMap(source.outages, (outages) =>
       // After `CommitUnknown`, a take undoes whatever it may have done. So it is safe to repeat it then, too.
       running.repeat(
-        Array.from({ length }, () => repeatSlot(outages.retry(handleNext(source, slot, running), isOutage)))
+        Array.from({ length }, () => around(repeatSlot(outages.retry(handleNext(source, slot, running), isOutage))))
       )
     )
   )

@@ -229,7 +229,7 @@ export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext,
 export const subscriptionProblems = (
   { nowMillis, past }: CheckContext,
   collection: string,
-  { lagMillis, name }: Subscription
+  { lagMillis, name, next }: Subscription
 ): ReadonlyArray<Problem> => {
   if (lagMillis === undefined) return []
   const track = past.of("handler", collection, name)
@@ -239,10 +239,12 @@ export const subscriptionProblems = (
     ? "It is not taking messages. Check that it is running"
     : withLatency("It can't keep up", track ? [track] : [], nowMillis)
   const why = track?.total.course?.streak ? lastFault(track, nowMillis) : { detail }
+  const found =
+    checkFailing(track, tolerances.subscription, nowMillis) ??
+    checkHanging(track, "handler", nowMillis) ??
+    (isBehind && overdue(`is ${minutes(lagMillis)} behind`, why))
   return problemsAbout(
     { subject: "subscription", collection, name },
-    checkFailing(track, tolerances.subscription, nowMillis) ??
-      checkHanging(track, "handler", nowMillis) ??
-      (isBehind && overdue(`is ${minutes(lagMillis)} behind`, why))
+    found && { ...found, detail: [found.detail ?? [], `Its next message is ${next}`].flat().join(". ") }
   )
 }

@@ -2,7 +2,7 @@
  * Finds the locks that are held for too long, or keep others waiting, for the list of problems (`../status.ts`). "Too
  * long" is measured against the usual time of that lock in the reports. Pure.
  */
-import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
+import { isLeadership } from "@weft/domain/core/locks/CoordinationCells"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { lockName } from "@weft/domain/core/reports/Stats"
 import type { InspectProcesses } from "@weft/domain/internal"
@@ -35,14 +35,14 @@ const oldestOf = (requests: ReadonlyArray<Request>): ReadonlyArray<Request> => {
 }
 
 /**
- * Returns the problems among all lock requests. It leaves out elections, whose candidates are meant to wait, and the
- * modes `IS` and `IX`, which only mark the paths above a lock.
+ * Returns the problems among all lock requests. It leaves out elections and the workers of subscriptions, which are
+ * meant to wait, and the modes `IS` and `IX`, which only mark the paths above a lock.
  */
 export const lockProblems = (
   { nowMillis, past }: CheckContext,
   all: ReadonlyArray<Request>
 ): ReadonlyArray<Problem> => {
-  const requests = all.filter(({ mode, tree }) => tree !== electionTree && mode !== "IS" && mode !== "IX")
+  const requests = all.filter(({ mode, tree }) => !isLeadership(tree) && mode !== "IS" && mode !== "IX")
   const holders = requests.filter(({ state }) => state === "holds")
   const waiters = requests.filter(({ state }) => state === "waits")
   // The store does not know when a lock was granted. So the age of a lock and its usual duration are both measured from

@@ -3,7 +3,7 @@
  * work under locks, hot keys, clock skew, and calls that servers refuse. `questions.ts` has the rules.
  */
 import * as Effect from "effect/Effect"
-import { electionTree } from "@weft/domain/core/locks/CoordinationCells"
+import { isLeadership } from "@weft/domain/core/locks/CoordinationCells"
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import { otherNames } from "@weft/domain/core/reports/Stats"
 import { InspectCollections } from "@weft/domain/internal"
@@ -71,8 +71,8 @@ const checkTrack = ({ nowMillis, past }: CheckContext, track: Track): ReadonlyAr
       )
     }
     case "lock": {
-      // It is normal for the leader of an election to lose its lock.
-      if (name.startsWith(`${electionTree}/`)) return []
+      // It is normal for a leader to lose its lock.
+      if (isLeadership(name.split("/")[0]!)) return []
       // Callers may have tried the lock long after its last use, and have given up (a skip). Then something still
       // starts the work, so don't report that the work has stopped running.
       const isSkipped =

@@ -1,9 +1,10 @@
-/** The command `weft topic`. It publishes messages, and prints those that are published. */
+/** The command `weft topic`. It publishes and prints messages, and inspects and moves subscriptions. */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { skipMessage } from "@weft/domain/internal"
 import { subscriptionsOf } from "../../admin/status.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, target } from "../common.ts"
@@ -41,7 +42,23 @@ const lag = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Prints how far each subscription is behind"))
 
+const skip = Command.make(
+  "skip",
+  {
+    ...target,
+    name,
+    subscription: Argument.String("subscription").pipe(Argument.withDescription("The name of the subscription")),
+    message: Argument.String("message").pipe(
+      Argument.withDescription("The id of its next message, such as 12.0, from the log or `weft topic lag`")
+    )
+  },
+  Effect.fnUntraced(function* ({ message, name, subscription }) {
+    const { handle } = yield* open(name, "DTopic")
+    yield* skipMessage(handle, subscription, message)
+  }, inStore)
+).pipe(Command.withDescription("Moves a subscription past its next message, without handling it"))
+
 export const topic = Command.make("topic").pipe(
   Command.withDescription("Publishes and prints messages"),
-  Command.withSubcommands([publish, watch, lag])
+  Command.withSubcommands([publish, watch, lag, skip])
 )

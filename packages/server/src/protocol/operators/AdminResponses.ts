@@ -385,7 +385,9 @@ export const Subscription = Struct({
   /** Whether there may be more unread messages than were counted. */
   hasMore: Flag,
   /** For how long the oldest of them has waited. */
-  lagMillis: optional(Num)
+  lagMillis: optional(Num),
+  /** The id of that message, as `weft topic skip` takes it. */
+  next: optional(Text)
 })
 export type Subscription = typeof Subscription.Type
 

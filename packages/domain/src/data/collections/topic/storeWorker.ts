@@ -1,0 +1,40 @@
+/** Runs the `worker` of a subscription in a process that has the store. */
+import * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Stamp } from "../../../core/keys/Key.ts"
+import { topicTreePrefix } from "../../../core/locks/CoordinationCells.ts"
+import { retryEachTransaction } from "../../../stm/context/outageRetries.ts"
+import { storeIn } from "../../../stm/engine/StoreKey.ts"
+import type { Definition } from "../../../stm/interop/Definition.ts"
+import type { GraceOptions } from "../../leases/leasedRuns.ts"
+import { runStoreWorker } from "../../leases/runStoreWorker.ts"
+import * as StoreLock from "../../locks/StoreLock.ts"
+import type { Collection } from "../base/Collection.ts"
+import { labelOf } from "./messageIds.ts"
+import { SubscriptionCells } from "./SubscriptionCells.ts"
+import { type HeldMessage, type Next, SubscriptionWorker } from "./SubscriptionWorker.ts"
+
+export const storeWorker = <M extends { readonly position: Stamp }>(
+  base: Collection<any>,
+  { name, next }: { readonly name: string; readonly next: Effect.Effect<Next<M>, StoreError, any> },
+  handler: (held: HeldMessage<M>) => Effect.Effect<unknown, unknown, any>,
+  definition: Definition,
+  options: GraceOptions | undefined
+): Effect.Effect<never, StoreError, any> =>
+  Effect.flatMap(storeIn(base.store), ({ engine }) => {
+    const { store } = base
+    const label = labelOf(base.name, name)
+    const cells = new SubscriptionCells(base)
+    const worker = new SubscriptionWorker({
+      label,
+      next,
+      nextId: (known) => retryEachTransaction(store, cells.nextId(name, known)),
+      withLock: StoreLock.make(topicTreePrefix + base.name, { store }).write([name]).withLock,
+      outages: engine.outages,
+      grace: Effect.succeed(engine.grace),
+      isClosing: () => engine.isClosing
+    })
+    return worker.run(definition, options, (leases, itemWorker) =>
+      runStoreWorker({ base, label }, leases, handler, itemWorker)
+    )
+  })
