@@ -61,6 +61,19 @@ it.live("a held lock is upgraded and downgraded in its own store", () =>
   })
 )
 
+it.live("a subscription's worker reads and locks in its own store, and its handler has the caller's", () =>
+  Effect.gen(function* () {
+    const [own, tenant] = [yield* open(), yield* open()]
+    const topic = DTopic.make("topic", { value })
+    const reader = yield* own(Effect.tap(topic.subscribe("mail"), topic.publish("ours")))
+    yield* Effect.forkScoped(
+      tenant(reader.worker(({ value }) => Effect.andThen(notes.set("read", value), Effect.never), { grace: 0 }))
+    )
+    expect(yield* tenant(Tx.transact(Effect.tap(notes.values(), (all) => Tx.check(all.length > 0))))).toEqual(["ours"])
+    expect([yield* own(Lock.names()), yield* tenant(Lock.names())]).toEqual([["weft.topic.topic"], []])
+  })
+)
+
 it.live("a subscription reads, seeks and is removed in its own store", () =>
   Effect.gen(function* () {
     const [own, tenant] = [yield* open(), yield* open()]

@@ -315,7 +315,8 @@ export const collectionRows: ReadonlyArray<Row> = [
   }),
   ...rowsOf("Subscription", subscription, {
     joins: { seek: (h) => h.seek("start"), remove: (h) => h.remove },
-    waits: { take: (h) => Tx.transact(h.take), process: (h) => h.process(Effect.succeed) }
+    waits: { take: (h) => Tx.transact(h.take), process: (h) => h.process(Effect.succeed) },
+    isRefused: { worker: (h) => h.worker(Effect.succeed) }
   }),
   ...rowsOf("View", view, { joins: { get: (h) => h.get }, isRefused: { make: () => View.make(viewed.get) } }),
   ...rowsOf("StoreStatics", map, {

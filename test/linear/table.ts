@@ -308,6 +308,7 @@ const topicRows = (value: Value, variant: string): ReadonlyArray<Row> => {
       constant: {
         take: () => Effect.flatMap(reader, (h) => Tx.transact(h.take)),
         process: () => Effect.flatMap(reader, (h) => h.process(handler)),
+        worker: () => Effect.flatMap(reader, (h) => untilFirst(h.worker)),
         remove: () => Effect.flatMap(reader, (h) => h.remove)
       },
       linear: { seek: (_, { n }) => Effect.flatMap(reader, (h) => h.seek({ last: n / 2 })) }

@@ -149,6 +149,7 @@ const statesAfterRemoval = (isRemote: boolean) => ({
   "DJobs.awaitResult": "1 NoJobResult",
   "DTopic.messages": "1 InvalidInput",
   "Subscription.process": "1 InvalidInput",
+  "Subscription.worker": "1 InvalidInput",
   ...(!isRemote && { "Subscription.take": "1 InvalidInput" })
 })
 
@@ -220,12 +221,16 @@ describe.each(ways)("each wait and stream, %s", (way) => {
           "AnyLock.withLock, with a timeout": timed,
           "Barrier.await": barrier,
           "Held.upgrade": upgrade,
+          "Subscription.worker": subscriber,
           "TupleSpace.worker": worker,
           ...rest
         } = unlike(/^123 waits$/)
         // A waiting taker gets its tuple by the producer's commit, so this handler runs during the outage. A client
         // retries its acknowledgement only within the lease, and the tuple is then delivered again.
         if (!isRemote || worker !== "1223 waits") expect(worker).toBeUndefined()
+        // This worker still has its lock when the outage begins, so its handler runs. Its acknowledgement is fenced by
+        // that lock. If it has not committed when the lease ends, the message is handled again.
+        if (subscriber !== "1223 waits") expect(subscriber).toBeUndefined()
         // These end with their session.
         for (const state of [timed, barrier, upgrade]) expect.soft(state ?? "").toMatch(/LockLost$|^$/)
         expect(rest).toEqual({})

@@ -246,6 +246,9 @@ export const table: Readonly<Record<string, Row>> = {
   "Subscription.process": row(topic, (h, see) =>
     Effect.flatMap(subscription(h), ({ process }) => Effect.forever(process((message) => see(message.value))))
   ),
+  "Subscription.worker": row(topic, (h, see) =>
+    Effect.flatMap(subscription(h), ({ worker }) => worker((message) => see(message.value)))
+  ),
   "DJobs.worker": row(jobs, (h, see) => h.worker(see)),
   "DJobs.worker, with calls of its run": row({ ...jobs, usesGrace: true }, (h, see) =>
     h.worker((n, run) => Effect.all([see(n), run.progress(n), run.check, run.complete()]))

@@ -57,7 +57,11 @@ const typed: Rows = {
     write: `pause resume hold setLimits lease park end acknowledge complete progress postpone recheck saveCheckpoint
       cancellations schedule rest add addMany change repeat declare bulk cancel remove retry`
   },
-  topic: { read: "messages next subscriptions values", write: "publishAll subscribe done seek unsubscribe trim" },
+  topic: {
+    read: "messages next nextId subscriptions values",
+    write: "publishAll subscribe done lock seek unsubscribe trim",
+    nothing: "release"
+  },
   bytes: { read: "size read changes", write: "write append resize" },
   doc: { read: "get changes", write: "set getAndSet replace" },
   space: {

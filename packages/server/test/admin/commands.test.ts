@@ -29,7 +29,7 @@ const seedData = Effect.gen(function* () {
   yield* Lock.write("/reports").scoped
 }).pipe(Effect.provideService(Sessions.Owner, "billing 1"), withLongLease)
 
-it("problems, job queues, find, topic lag and clients print their rows, within the user's permissions", () =>
+it("problems, job queues, find, topic lag, topic skip and clients work within the user's permissions", () =>
   run(
     Effect.gen(function* () {
       const backend = Layer.succeed(Backend, MemoryBackend.make())
@@ -61,6 +61,17 @@ it("problems, job queues, find, topic lag and clients print their rows, within t
       for (const search of ["ada@example.org", '["ada@example.org", null]'])
         expect(yield* weft("reader", "find", "people", search, "--index", "left")).toMatchObject([0, { key: 7 }])
       expect(yield* weft("reader", "topic", "lag", "news")).toMatchObject([0, { name: "archive", unread: 1 }])
+      const [, { next }] = yield* weft("reader", "topic", "lag", "news")
+      const skip = (user: string, ...args: ReadonlyArray<string>) => weft(user, "topic", "skip", "news", ...args)
+      expect(yield* skip("reader", "archive", next)).not.toEqual([0])
+      for (const wrong of [
+        ["archive", "1.1"],
+        ["other", next]
+      ])
+        expect(yield* skip("billing", ...wrong)).toEqual([1])
+      expect(yield* skip("billing", "archive", next)).toEqual([0])
+      expect(yield* weft("reader", "topic", "lag", "news")).toMatchObject([0, { unread: 0 }])
+      expect(yield* skip("billing", "archive", next)).toEqual([1])
       const client = expect.objectContaining({ name: "billing 1", user: "billing", locks: 1 })
       expect(yield* weft("root", "clients")).toContainEqual(client)
       expect(yield* weft("reader", "clients")).toEqual([1])

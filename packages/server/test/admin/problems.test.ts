@@ -190,7 +190,7 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
   ],
   "a subscriber is gone": [
     [runThenWait(Effect.andThen(news.subscribe("a"), news.publish(1)))],
-    /subscriber "a": is 9h behind · It is not taking messages/
+    /subscriber "a": is 9h behind · It is not taking messages.* Its next message is \d+\.0$/
   ],
   "a cron job has stopped running": [
     [nights(7, closeBooks(succeeds)), Effect.sleep("37 hours")],
@@ -308,7 +308,7 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
         Effect.flatMap(news.subscribe("a"), (reader) => reader.process(() => body))
       )
     ],
-    /is 1m behind · It can't keep up. Runs take [45]s.* at most \d\dms$/
+    /is 1m behind · It can't keep up. Runs take [45]s.* at most \d\dms\. Its next/
   ],
   "a queue stays paused": [
     [runThenWait(Effect.andThen(mails.pause, digests(1)))],
@@ -396,6 +396,16 @@ it.each([
     })
   )
 )
+
+it("the lock of a subscription's workers is no problem, however long one of them waits for it", () =>
+  simulate(
+    Effect.gen(function* () {
+      const worker = Effect.flatMap(news.subscribe("a"), ({ worker }) => worker(() => succeeds))
+      yield* Effect.andThen(start(worker), start(worker))
+      yield* running(Effect.forever(Effect.delay(news.publish(1), "5 seconds")))
+      expect(yield* lines).toEqual([])
+    })
+  ))
 
 class SoldOut extends Data.TaggedError("SoldOut") {}
 

@@ -4,7 +4,7 @@
  */
 // These tests make the mistakes that the two lint rules below report.
 // @effect-diagnostics promiseInEffectSuccess:off lazyPromiseInEffectSync:off
-import { Cause, Context, Effect, Exit, Fiber, Layer, Logger, Option, Schema } from "effect"
+import { Cause, Context, Deferred, Effect, Exit, Fiber, Layer, Logger, Option, References, Schema } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DQueue, DTopic, Lock, Store, Tx } from "@weft/domain"
@@ -111,15 +111,21 @@ it.each(["store", "connection"])("a worker logs nothing when its program closes 
   const log: Array<unknown> = []
   const logger = Logger.make(({ message }) => log.push(message))
   // The casts hide only which service the handle needs.
-  const { jobs } = what === "store" ? local : (Collections.remote(local) as unknown as typeof local)
+  const { jobs, topic } = what === "store" ? local : (Collections.remote(local) as unknown as typeof local)
   const start = Effect.gen(function* () {
     const worker = yield* Effect.forkDetach(jobs.worker(() => Effect.void))
     yield* jobs.add("ada")
     yield* until(Effect.map(jobs.counts, ({ active, waiting }) => active + waiting === 0))
-    return worker
+    const isHandled = yield* Deferred.make<void>()
+    const { worker: read } = yield* Effect.tap(topic.subscribe("mail"), topic.publish("ada"))
+    const reader = yield* Effect.forkDetach(
+      read(() => Effect.andThen(Deferred.succeed(isHandled, undefined), Effect.never))
+    )
+    return yield* Effect.as(Deferred.await(isHandled), [worker, reader])
   })
   const closed = what === "store" ? Effect.provide(start, Store.layerMemory) : asClient(start)
-  await run(Effect.provide(Effect.flatMap(closed, Fiber.await), Logger.layer([logger])) as Effect.Effect<unknown>)
+  const ended = Effect.provideService(Effect.flatMap(closed, Fiber.awaitAll), References.MinimumLogLevel, "Warn")
+  await run(Effect.provide(ended, Logger.layer([logger])) as Effect.Effect<unknown>)
   expect(log).toEqual([])
 })
 

@@ -294,7 +294,8 @@ const kinds: Record<string, Kind> = {
     // A remote subscription has no `take`.
     fails: { process: (h) => h.process(() => Effect.void), take: (h) => h.take ?? h.process(() => Effect.void) },
     works: { seek: (h) => h.seek({ last: 0 }), remove: (h) => h.remove },
-    others: "name"
+    // A worker neither fails nor gets a value. `test/topics` checks that it lets other workers try.
+    others: "name worker"
   },
   jobs: {
     make: (name, value) => DJobs.make(name, { value, result: value }),
