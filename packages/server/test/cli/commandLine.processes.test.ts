@@ -105,9 +105,7 @@ describe("the command line", () => {
   it("an export of a store and its import into another one give the same collections", async () => {
     await run("job", "add", "mails", "again")
     const { errors, printed: text } = await run("export")
-    expect(errors).toContain(
-      "not a complete copy of the store. An export has no tuple spaces. Only `weft backup` copies tasks"
-    )
+    expect(errors).toContain("Left out: tuple spaces (tasks)")
     expect(text).toContain('{"collection":"mails"}')
     const copy = path.join(directory, "copy.ndjson")
     fs.writeFileSync(copy, text)

@@ -13,10 +13,12 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { afterAll, expect, it } from "vitest"
-import { DMap, Migrations, Store } from "@weft/domain"
+import { Coordination, DJobs, DMap, Migrations, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import * as InboxCells from "@weft/domain/core/InboxCells"
+import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import { Collection } from "@weft/domain/unstable"
+import { Collection, Operation } from "@weft/domain/unstable"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { linesOf } from "../../src/cli/stores/archive.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -99,6 +101,35 @@ it("a collection that appears while an export begins is not left out", async () 
   const watched: Backend["Service"] = { ...backend, read: (asked) => Effect.andThen(move, backend.read(asked)) }
   const lines = await Effect.runPromise(Stream.runCollect(linesOf([])).pipe(on(watched)))
   expect(lines).toContain('{"key":"a","value":"Ada"}\n')
+})
+
+it("an export of all collections says which other data it has left out", async () => {
+  const { run, weft } = storeAt("leftOut.weft")
+  const file = path.join(directory, "leftOut.ndjson")
+  await run(DJobs.make("mails", { value: Schema.Int }).add(1))
+  expect(await weft("export", "--output", file, "--json")).toMatchObject({ printed: '{"leftOut":[]}', errors: "" })
+  const rows = Operation.make(Store, "sql", (tx) => {
+    for (const queue of ["mails", "mials"])
+      tx.set(InboxCells.rowKey(queue, "waiting", encodePart("1")), InboxCells.rowValue('{"id":"a","value":1}'))
+  })
+  const latches = Effect.forEach(
+    Array.from({ length: 21 }, (_, i) => `step ${10 + i}`),
+    (name) => Coordination.latch(name, { count: 2 }).countDown()
+  )
+  await run(Effect.all([rows, latches, Coordination.barrier("round", { parties: 1 }).await]))
+  expect((await weft("export")).errors).toMatchSnapshot()
+  const { printed } = await weft("export", "--output", file, "--json")
+  expect(JSON.parse(printed).leftOut).toEqual([
+    { kind: "latches", names: expect.arrayContaining(["step 10"]) },
+    { kind: "barriers", names: ["round"] },
+    { kind: "jobs from SQL for unknown queues", names: ["mials"] }
+  ])
+  expect(await weft("export", "--json")).toEqual({
+    printed: fs.readFileSync(file, "utf8").trim(),
+    errors: `${printed}\n`,
+    exitCode: 0
+  })
+  expect((await weft("export", "mails")).errors).toBe("")
 })
 
 it("import --replace changes nothing if a line does not match its Schema", async () => {

@@ -66,13 +66,16 @@ const relayImported = Effect.fnUntraced(function* (collection: object) {
 /**
  * Stores the collections of an export. `text` can be split anywhere. Runs while you read the stream, which reports
  * after each step how many lines are stored. Values keep the Schema that they were written with, so your migrations run
- * when you read them. Processes should not write to the collections meanwhile. A server's audit log is never imported,
- * so the store keeps its own.
+ * when you read them. A server's audit log is never imported, so the store keeps its own.
+ *
+ * The store stays open, and the collections are filled one after the other. So `replace` also deletes what processes
+ * write meanwhile, such as the results of imported jobs. Stop them first, or use `weft import`, which closes the store.
  *
  * - Errors: `ImportError` at an invalid line, and if the last line is missing. Steps before it remain stored, so check
  *   the input with `dryRun` before you `replace` something with it. Fails before it changes anything with
  *   `InvalidInput` if a collection is not empty, and with `SchemaMismatch` if the store has a different kind or
  *   different keys under its name. `replace` also fails with `InvalidInput` if the store has moved away from its URL.
+ *   Without it, the import stops with `InvalidInput` (`NotEmpty`) before it would erase what a process has written.
  * - Conflicts: writers of these collections.
  * - Cost: writes each line's cells, in many transactions.
  */

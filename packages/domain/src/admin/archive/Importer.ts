@@ -1,13 +1,13 @@
 /**
  * Imports a text that `Archive.export` has written. Checks and stores its lines in steps of up to 500. Each step is a
- * transaction.
+ * transaction. Without `replace`, each one checks that it erases nothing that a process has written meanwhile.
  *
  * The lines of a server's audit log are skipped. An import must neither erase nor forge the record of who has changed
  * the store.
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
-import { invalidInput } from "../../backend/errors.ts"
+import { hasCode, invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { IndexRegistry } from "../../data/collections/map/IndexRegistry.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
@@ -19,6 +19,7 @@ import { Value } from "../../core/values/Value.ts"
 import { withSchemaNumber } from "../../core/values/ValueCodec.ts"
 import { readStored } from "../../data/schema/SchemaCells.ts"
 import { keysOf } from "../../data/schema/valueCells.ts"
+import { refuseDuringRestore } from "../../stm/store/restoreMarker.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import type { Partition } from "../../stm/client/StoreClient.ts"
 import { engineIn } from "../../stm/engine/Engine.ts"
@@ -103,6 +104,15 @@ export class Importer {
         ? "Nothing was imported"
         : `Lines 1 to ${this.lastStoredLine} are imported, the others are not. Correct the file, then import it again with \`replace: true\``
     return new ImportError({ message: `Line ${line} ${why}. ${done}`, line })
+  }
+
+  private wasWritten({ base }: PreparedCollection): StoreError {
+    return invalidInput(
+      `A process has written to ${JSON.stringify(base.name)} during the import, or the file has an entry twice. ` +
+        `That data is kept, and the import has stopped after line ${this.lastStoredLine}. ` +
+        "Stop the processes, and save what they have written. An import with `replace: true` deletes it",
+      { code: "NotEmpty" }
+    )
   }
 
   private fail(why: string): Effect.Effect<never, ImportError> {
@@ -200,10 +210,7 @@ export class Importer {
       schemas.checkAgainst(readStored(tx, base.name))
       this.partition = engineIn(tx).partition
       collection.description.placement?.checkDeclared(tx)
-      if (this.options.replace === true) return
-      for (const start of [base.items, base.index, InboxCells.cellsOf(base.name).start]) {
-        if (tx.range({ start, end: prefixEnd(start), limit: 1 }).length > 0) throw notEmpty(base.name)
-      }
+      if (this.options.replace !== true && hasContent(tx, collection)) throw notEmpty(base.name)
     })
   }
 
@@ -221,8 +228,14 @@ export class Importer {
       this.reader = reader
       this.lineCount = 0
       if (this.options.dryRun === true) return
-      yield* transactUnopened(reader.collection, (tx) => reader.schemas.register(tx))
-      yield* clearCollection(reader.collection, (step) => transactUnopened(reader.collection, step))
+      const { collection, schemas } = reader
+      yield* transactUnopened(collection, (tx) => schemas.register(tx))
+      yield* clearCollection(collection, (step) =>
+        transactUnopened(collection, (tx) => {
+          if (this.options.replace !== true && hasContent(tx, collection)) throw this.wasWritten(collection)
+          return step(tx)
+        })
+      )
       this.lastStoredLine = this.lineNumber
     })
   }
@@ -234,16 +247,16 @@ export class Importer {
       if (lines.length === 0) return Effect.void
       const { collection, schemas } = this.reader!
       const { layout } = collection
+      const contents = lines.map(({ line }) => line)
       let writtenLine = 0
       const stored = transactUnopened(collection, (tx) => {
         tx.prefetch(
-          lines.flatMap(({ line }) => layout.cellOf?.(line) ?? []),
+          contents.flatMap((line) => layout.cellOf?.(line) ?? []),
           []
         )
-        layout.prefetch?.(
-          tx,
-          lines.map(({ line }) => line)
-        )
+        layout.prefetch?.(tx, contents)
+        if (this.options.replace !== true && layout.overwrites?.(tx, contents, lines[0]!.index) === true)
+          throw this.wasWritten(collection)
         const numbers = schemas.register(tx)
         for (const { bytes, index, line, number, schema: exported } of lines) {
           writtenLine = number
@@ -258,7 +271,7 @@ export class Importer {
       return Effect.matchEffect(stored, {
         onFailure: (error) =>
           Effect.fail(
-            error.reason._tag === "InvalidInput"
+            error.reason._tag === "InvalidInput" && !hasCode(error, "NotEmpty")
               ? this.error(`can't be stored: ${error.reason.message}`, writtenLine)
               : error
           ),
@@ -285,7 +298,17 @@ export class Importer {
  * store, and an import does not depend on that Schema.
  */
 const transactUnopened = <A>({ base }: PreparedCollection, run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> =>
-  Operation.make(base.store, "import", run)
+  Operation.make(base.store, "import", (tx) => {
+    refuseDuringRestore(tx)
+    return run(tx)
+  })
+
+const hasContent = (tx: TxView, { base, layout }: PreparedCollection): boolean => {
+  const starts = [base.items, base.index, InboxCells.cellsOf(base.name).start, ...(layout.otherContent ?? [])]
+  const ranges = starts.map((start) => ({ start, end: prefixEnd(start), limit: 1 }))
+  tx.prefetch([], ranges)
+  return ranges.some((range) => tx.range(range).length > 0)
+}
 
 /**
  * Removes all cells of a collection. That includes the cells that its public `clear` would keep. Only
@@ -316,5 +339,6 @@ export const clearCollection = <R>(
 
 const notEmpty = (name: string): StoreError =>
   invalidInput(
-    `Collection ${JSON.stringify(name)} is not empty. Nothing was imported. Set \`replace: true\` to replace what it contains`
+    `Collection ${JSON.stringify(name)} is not empty. Nothing was imported. Set \`replace: true\` to replace what it contains`,
+    { code: "NotEmpty" }
   )

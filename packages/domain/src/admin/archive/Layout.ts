@@ -37,6 +37,10 @@ export interface Layout {
   readonly cellOf?: (line: Line) => Key
   /** Fetches what else `write` reads for these lines. */
   readonly prefetch?: (tx: TxView, lines: ReadonlyArray<Line>) => void
+  /** The prefixes of content that is neither among the collection's items nor in its index. */
+  readonly otherContent?: ReadonlyArray<Key>
+  /** Whether `write` would overwrite content with these lines. `index` is that of the first. Without it, none can. */
+  readonly overwrites?: (tx: TxView, lines: ReadonlyArray<Line>, index: number) => boolean
   /** Stores a line. `index`: how many lines of the collection come before. */
   readonly write: (tx: TxView, line: Line, index: number) => void
   /** Puts the lines of a page into their final order. Lines may wait for a later page. Called once per page. */
@@ -48,6 +52,15 @@ export const storedValue = Schema.Any
 
 /** The `pathOf` of kinds that store each value whole, in one cell. */
 export const wholeValue = (): ReadonlyArray<string> => []
+
+/** Returns the `overwrites` of a kind whose lines each set at most one cell. */
+export const hasCellOf =
+  (cellOf: (line: Line) => Key | undefined) =>
+  (tx: TxView, lines: ReadonlyArray<Line>): boolean => {
+    const keys = lines.flatMap((line) => cellOf(line) ?? [])
+    tx.prefetch(keys, [])
+    return keys.some((key) => tx.get(key) !== undefined)
+  }
 
 /** The expiry time of a value, in milliseconds since 1970. */
 export const expiryField = { expiresMillis: Schema.optionalKey(Schema.Number) }

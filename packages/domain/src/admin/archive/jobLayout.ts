@@ -266,6 +266,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
   const cellOf = makeCellOf(cells, onDeadQueue, outbox)
   const controls = controlsKey(base.name)
   const schema = makeLineSchema()
+  const storedJob = (tx: TxView, { follows, id }: Line) =>
+    follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)
   return {
     ranges: [
       onlyKey(controls),
@@ -294,6 +296,8 @@ export const jobLayout = (base: Collection<any>): Layout => {
           group === undefined || state !== "waiting" ? [] : [cells.groups.gateKey(group.key)]
         )
       ),
+    otherContent: [outbox.jobs, onDeadQueue.list],
+    overwrites: (tx, lines) => lines.some((line) => "state" in line && storedJob(tx, line) !== undefined),
     write: (tx, { id, schema: _, value, ...line }, index) => {
       if (line["inbox"] !== undefined) return writeInboxRow(tx, base.name, line["inbox"], index)
       const cellKey = cellOf({ id, ...line })
@@ -306,8 +310,7 @@ export const jobLayout = (base: Collection<any>): Layout => {
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.
       const metadata = delayIfGated(tx, cells, line as JobMetadata)
-      const before = metadata.follows === undefined ? cells.getJob(tx, id) : cells.nextWithId(tx, id)
-      cells.replace(tx, before, { id, value, metadata })
+      cells.replace(tx, storedJob(tx, { id, follows: metadata.follows }), { id, value, metadata })
     }
   }
 }

@@ -24,6 +24,7 @@ import {
   expiryField,
   withLineExpiry,
   expiryFieldOf,
+  hasCellOf,
   type Layout,
   type Line,
   stampOf,
@@ -62,6 +63,7 @@ const mapLayout = (base: Collection<any>): Layout => {
     keyOf: ({ key }) => key,
     read: ({ key, value }) => ({ key: decodePart(key, base.items.length).part, value, ...expiryFieldOf(value) }),
     cellOf: ({ key }) => cellOf(key),
+    overwrites: hasCellOf(({ key }) => cellOf(key)),
     write: (tx, { expiresMillis, key, value }) => {
       const cellKey = cellOf(key)
       base.write(tx, cellKey, tx.get(cellKey), value, expiresMillis, "import")
@@ -78,6 +80,7 @@ const setLayout = (base: Collection<any>): Layout => {
     keyOf: ({ value }) => value,
     read: ({ key, value }) => ({ value: decodePart(key, base.items.length).part, ...expiryFieldOf(value) }),
     cellOf: ({ value }) => cellOf(value),
+    overwrites: hasCellOf(({ value }) => cellOf(value)),
     write: (tx, { expiresMillis, value }) => {
       const cellKey = cellOf(value)
       base.write(tx, cellKey, tx.get(cellKey), presenceMarker, expiresMillis)
@@ -92,6 +95,7 @@ const refLayout = (base: Collection<any>): Layout => {
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: ({ value }) => ({ value, ...expiryFieldOf(value) }),
+    overwrites: hasCellOf(() => base.items),
     write: (tx, line) => tx.set(base.items, withLineExpiry(base, tx, line["value"], line))
   }
 }
@@ -102,6 +106,7 @@ const counterLayout = (base: Collection<any>): Layout => {
     ranges: [onlyKey(base.items)],
     schemaOf: () => schema,
     read: ({ value }) => ({ value: toCounter(value) ?? 0 }),
+    overwrites: hasCellOf(() => base.items),
     write: (tx, { value }) => tx.set(base.items, fromCounter(value))
   }
 }
@@ -124,6 +129,7 @@ const counterByKeyLayout = (cells: CounterCells): Layout => {
         ? { key: decodePart(key, periods.length).part, expiresMillis: (jsonOf(value) as Period).endMillis }
         : { key: decodePart(key, base.items.length).part, value: toCounter(value) ?? 0 },
     cellOf: ({ key }) => cells.counterAt(counterKeyOf(key)).period,
+    overwrites: hasCellOf(({ key, value }) => (value === undefined ? undefined : counterKeyOf(key))),
     write: (tx, { expiresMillis, key, value }) => {
       if (value !== undefined) tx.set(counterKeyOf(key), fromCounter(value))
       else cells.setPeriod(tx, cells.counterAt(counterKeyOf(key)), { endMillis: expiresMillis })
@@ -139,6 +145,7 @@ const listLayout = (base: Collection<any>): Layout => {
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: ({ value }) => ({ value }),
+    overwrites: (tx, _, index) => tx.counter(end) !== index,
     write: (tx, { value }, index) => {
       tx.set(base.items + encodePart(index), value)
       tx.set(end, fromCounter(index + 1))
@@ -153,6 +160,7 @@ const bytesLayout = (base: Collection<any>): Layout => {
     offset: Schema.Int.check(Schema.isGreaterThanOrEqualTo(0), Schema.isMultipleOf(blockBytes)),
     bytes: Schema.Uint8Array.check(Schema.makeFilter(({ length }) => length <= blockBytes))
   })
+  const blockAt = (offset: number): Key => base.items + encodePart(offset / blockBytes)
   return {
     ranges: [onlyKey(size), keysWithin(base.items)],
     schemaOf: (line) => ("size" in line ? whole : block),
@@ -163,11 +171,12 @@ const bytesLayout = (base: Collection<any>): Layout => {
             offset: (decodePart(key, base.items.length).part as number) * blockBytes,
             bytes: base.codec!.decode(value, key)
           },
+    overwrites: hasCellOf((line) => ("size" in line ? size : blockAt(line["offset"]))),
     write: (tx, line) => {
       // Even a size of 0 is written. It tells a `DBytes` that was emptied from one that was never written.
       if ("size" in line) return tx.set(size, fromCounter(line["size"]))
       const { bytes, offset, schema } = line
-      const cellKey = base.items + encodePart(offset / blockBytes)
+      const cellKey = blockAt(offset)
       tx.set(cellKey, base.codec!.encode(bytes, schema, cellKey))
       if (offset + bytes.length > tx.counter(size)) tx.set(size, fromCounter(offset + bytes.length))
     }
@@ -183,6 +192,7 @@ const docLayout = (base: Collection<any>): Layout => {
   const whole = Schema.Struct({ path: Schema.Tuple([]) })
   const leaf = Schema.Struct({ path: Schema.NonEmptyArray(Schema.String), value })
   const pathOf = ({ path }: Line): ReadonlyArray<string> => path
+  const leafAt = (path: ReadonlyArray<string>): Key => base.items + path.map((key) => encodePart(key)).join("")
   return {
     ranges: [onlyKey(marker), keysWithin(base.items)],
     schemaOf: ({ path }) => (path?.length === 0 ? whole : leaf),
@@ -192,11 +202,12 @@ const docLayout = (base: Collection<any>): Layout => {
         return schemaNumberOf(value.bytes) === 0 ? undefined : { path: [], schema: schemaNumberOf(value.bytes) }
       return { path: decodeFrom(key, base.items.length), value }
     },
+    overwrites: hasCellOf(({ path }) => leafAt(path)),
     write: (tx, line) => {
       const path = pathOf(line)
       if (path.length === 0) return tx.set(marker, new Value(encodeString("", line["schema"])))
       if (tx.get(marker) === undefined) tx.set(marker, presenceMarker)
-      tx.set(base.items + path.map((key) => encodePart(key)).join(""), line["value"])
+      tx.set(leafAt(path), line["value"])
     }
   }
 }

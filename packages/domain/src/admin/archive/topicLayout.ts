@@ -13,6 +13,7 @@ import {
   expiryField,
   withLineExpiry,
   expiryFieldOf,
+  hasCellOf,
   type Layout,
   type Line,
   stampOf,
@@ -87,6 +88,7 @@ export const topicLayout = (base: Collection<any>): Layout => {
       return { kind: "message", cursor: key.slice(base.items.length), line }
     },
     readExpired: (key): PositionedLine => ({ kind: "expired", cursor: key.slice(base.items.length), line: {} }),
+    overwrites: hasCellOf(({ subscription: name }) => (name === undefined ? name : subscriptions + encodePart(name))),
     write: (tx, line, index) => {
       const cursor: Cursor = encodePart(stampOf(index))
       if (!("subscription" in line)) return tx.set(base.items + cursor, withLineExpiry(base, tx, line["value"], line))

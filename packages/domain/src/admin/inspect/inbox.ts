@@ -7,7 +7,8 @@ import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Entry, Range } from "../../core/commits/Commit.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
-import { type Key, successor } from "../../core/keys/Key.ts"
+import { type Key, keysWithin, successor } from "../../core/keys/Key.ts"
+import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import { deleteRow, type Row, rowOf } from "../../work/jobs/operations/inboxRows.ts"
 import { Store } from "../../stm/store/Store.ts"
@@ -28,19 +29,22 @@ const read = (range: Range): Read<ReadonlyArray<Entry>> =>
     Effect.map(engine.backend.read({ keys: [], ranges: [range] }), ({ ranges }) => ranges[0]!)
   )
 
-/** The names of the queues that have rows. Only an administrator may ask. */
-export const queues: Read<ReadonlyArray<string>> = Effect.gen(function* () {
-  const { all } = InboxCells
+/** Returns up to `max` of the names that follow `prefix` in the keys of the store. Each costs a round trip. */
+export const namesBelow = Effect.fnUntraced(function* (prefix: Key, max: number) {
+  const all = keysWithin(prefix)
   const names: Array<string> = []
-  for (let [start, readCount] = [all.start, 0]; readCount < maxQueues; readCount++) {
+  for (let [start, readCount] = [all.start, 0]; readCount < max; readCount++) {
     const [first] = yield* read({ start, end: all.end, limit: 1 })
     if (first === undefined) break
-    const name = Result.getOrUndefined(Result.try(() => decodePart(first.key, all.start.length).part))
+    const name = Result.getOrUndefined(Result.try(() => decodePart(first.key, prefix.length).part))
     if (typeof name === "string") names.push(name)
-    start = typeof name === "string" ? InboxCells.cellsOf(name).end : successor(first.key)
+    start = typeof name === "string" ? keysWithin(prefix + encodePart(name)).end : successor(first.key)
   }
   return names
 })
+
+/** The names of the queues that have rows. Only an administrator may ask. */
+export const queues: Read<ReadonlyArray<string>> = namesBelow(InboxCells.all.start, maxQueues)
 
 /** The first rows of a queue. Without a `state`, the rows that the queue has refused come first. */
 export const list = (queue: string, limit: number, state?: InboxCells.State): Read<ReadonlyArray<Row>> =>

@@ -16,13 +16,16 @@ import * as Flag from "effect/cli/Flag"
 import { Archive, type Store } from "@weft/domain"
 import type { ImportError } from "@weft/domain/Archive"
 import { auditLog, permissionsMap } from "@weft/domain/core/SystemKeys"
+import { asImport, Description } from "@weft/domain/internal"
 import * as Catalog from "@weft/domain/internal/Catalog"
+import { hasCode } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { onStore, refuse, target, warnOfOldPermissions } from "../common.ts"
 import { toggle } from "../flags.ts"
 import { escaped, printRows } from "../output.ts"
 import { progress } from "../progress.ts"
 import { writeStdout } from "../stdout.ts"
+import { describeNotExported, isTupleSpace, notExported } from "./notExported.ts"
 
 const names = Argument.String("name").pipe(
   Argument.withDescription("Names of collections. Default: all"),
@@ -30,9 +33,6 @@ const names = Argument.String("name").pipe(
 )
 
 type Named = { readonly name: string }
-
-const isTupleSpace = (entry: Catalog.Entry | Catalog.Unreadable): boolean =>
-  entry.kind === "unreadable" && entry.storedKind === "TupleSpace"
 
 const onlyInBackups = (spaces: ReadonlyArray<Named>): string =>
   `An export has no tuple spaces. Only \`weft backup\` copies ${spaces.map(({ name }) => name).join(", ")}.`
@@ -86,12 +86,8 @@ export const linesOf = (
     // An export has at least two lines.
     const first = yield* Pull.catchDone(pull, () => Effect.succeed([]))
     const known = new Set(entries.map(({ name }) => name))
-    if (names.length > 0 || (yield* Catalog.list).every(({ name }) => known.has(name))) {
-      const leftOut = names.length > 0 ? [] : entries.filter(isTupleSpace)
-      if (leftOut.length > 0)
-        yield* Console.error(`This is not a complete copy of the store. ${onlyInBackups(leftOut)}`)
+    if (names.length > 0 || (yield* Catalog.list).every(({ name }) => known.has(name)))
       return Stream.concat(Stream.fromIterable(first), Stream.fromPull(Effect.succeed(pull)))
-    }
     if (restarts < maxRestarts) return linesOf(names, restarts + 1)
     return yield* refuse(
       "New collections keep appearing. Nothing was exported. Name the collections, or use `weft backup`."
@@ -151,7 +147,7 @@ export const exported = Command.make(
       Flag.optional
     )
   },
-  Effect.fnUntraced(function* ({ names, output, ...options }) {
+  Effect.fnUntraced(function* ({ json, names, output, ...options }) {
     if (Option.isSome(output)) yield* checkReplaceable(output.value)
     const count = yield* progress("lines")
     const stateAdvice = Option.isSome(output) ? `${output.value} is unchanged` : "Discard what was written"
@@ -179,7 +175,11 @@ export const exported = Command.make(
       Effect.catchDefect((defect) => refuse(incomplete(`: ${String(defect)}`))),
       Effect.onInterrupt(() => Console.error(incomplete(", because it was interrupted")))
     )
-    yield* onStore(options, write)
+    const leftOut = yield* onStore(options, Effect.tap(names.length > 0 ? Effect.succeed([]) : notExported, write))
+    if (!json)
+      return yield* Effect.forEach(leftOut, (each) => Console.error(describeNotExported(each)), { discard: true })
+    // Without --output, stdout has the export.
+    yield* (Option.isSome(output) ? Console.log : Console.error)(JSON.stringify({ leftOut }))
   }, handleErrors)
 ).pipe(Command.withDescription("Writes collections as JSON lines, from one snapshot"))
 
@@ -198,6 +198,15 @@ const checkComplete = Effect.fnUntraced(function* (file: string, bytes: number) 
 
 /** How many bytes at the end of an export are searched for its last line. Empty lines may follow that line. */
 const maxEndBytes = 1024
+
+const hasWork = (collection: Named): boolean =>
+  ["DQueue", "DPriorityQueue", "DJobs", "DTopic"].includes(Description.of(collection)!.kind)
+
+const announceClosing = (isUnfinished: boolean) =>
+  Console.error(
+    (isUnfinished ? "An earlier import has not finished, so its collections may be incomplete. " : "") +
+      "The store is closed during this import, so that no worker runs on a part of the data. Processes lose their locks."
+  )
 
 export const imported = Command.make(
   "import",
@@ -223,7 +232,9 @@ export const imported = Command.make(
     )
     const bytes = Number((yield* fs.stat(file)).size)
     yield* checkComplete(file, bytes)
-    const count = yield* progress("bytes", replace && !dryRun ? 2 * bytes : bytes)
+    const stored = collections.filter(({ name }) => name !== auditLog)
+    const closes = stored.length > 1 && stored.some(hasWork)
+    const count = yield* progress("bytes", (replace || closes) && !dryRun ? 2 * bytes : bytes)
     const counted = text.pipe(Stream.tap((part) => count(Buffer.byteLength(part))))
     let lines = 0
     const hasChanged = () => replace || lines > 0
@@ -232,18 +243,23 @@ export const imported = Command.make(
     const store = Archive.import(collections, counted, { replace }).pipe(
       Stream.runForEach(({ line }) => Effect.sync(() => void (lines = line))),
       Effect.catchTag("StoreError", (error): Effect.Effect<never, CliError.UserError | StoreError> =>
-        hasChanged() ? refuse(`${incomplete()} when this is fixed: ${textOf(error)}`) : Effect.fail(error)
+        hasChanged() && !hasCode(error, "NotEmpty")
+          ? refuse(`${incomplete()} when this is fixed: ${textOf(error)}`)
+          : Effect.fail(error)
       ),
       Effect.onInterrupt(() => (hasChanged() ? Console.error(`${incomplete()}.`) : Effect.void))
     )
     // With `--replace`, a dry run comes first. Otherwise a bad line would be found after the collections were emptied.
     const check = Stream.runLast(Archive.import(collections, counted, { replace, dryRun: true }))
     const checked = Effect.map(check, (last) => void (lines = Option.getOrThrow(last).line))
-    yield* onStore({ ...options, create: !dryRun }, dryRun ? checked : replace ? Effect.andThen(check, store) : store)
-    const importedNames = collections.map(({ name }) => name).filter((name) => name !== auditLog)
-    yield* printRows(json, [{ collections: importedNames.length, lines }])
-    if (importedNames.length < collections.length)
+    const live = dryRun ? checked : replace ? Effect.andThen(check, store) : store
+    const closed = dryRun
+      ? asImport(() => checked, undefined)
+      : asImport((isUnfinished) => Effect.andThen(check, announceClosing(isUnfinished)), store)
+    yield* onStore({ ...options, create: !dryRun }, closes ? closed : live)
+    yield* printRows(json, [{ collections: stored.length, lines }])
+    if (stored.length < collections.length)
       yield* Console.error(`${auditLog} was skipped, because an import never changes the audit log.`)
-    if (!dryRun && importedNames.includes(permissionsMap)) yield* warnOfOldPermissions("export")
+    if (!dryRun && stored.some(({ name }) => name === permissionsMap)) yield* warnOfOldPermissions("export")
   }, handleErrors)
 ).pipe(Command.withDescription("Imports a file written by `weft export`"))
