@@ -7,7 +7,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { HttpServer } from "effect/http/HttpServer"
 import { expect, it } from "vitest"
-import { DJobs, DPriorityQueue, DQueue, DRef, Migrations, Store } from "@weft/domain"
+import { DJobs, DPriorityQueue, DQueue, DRef, Migrations, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { storeError, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -22,6 +22,7 @@ import * as Monitoring from "../../src/Monitoring.ts"
 import { metricsWithoutKeys } from "../../src/monitoring/withoutKeys.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import { attack, prng, random } from "../support/hostile.ts"
+import { runWeft } from "../support/runWeft.ts"
 import { run, serve } from "../support/served.ts"
 
 /** Serves the monitoring endpoints for a store. `get` fetches one of them. */
@@ -59,6 +60,25 @@ it("reports the health, the metrics and the spans of a server", () =>
       expect(JSON.stringify(spans)).toContain("Store.commit")
       expect((yield* get("/etc/passwd")).status).toBe(404)
     }).pipe(Effect.provide(Monitoring.layerTraces))
+  ))
+
+it("counts a due job as waiting, although no worker runs", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+      const mails = DJobs.make("mails", { value: Schema.Int })
+      const untilDue = Tx.transact(Effect.flatMap(mails.counts, ({ waiting }) => Tx.check(waiting > 0)))
+      yield* Effect.provide(Effect.andThen(mails.add(1, { delay: 1 }), untilDue), Store.layer(backend))
+      const { text } = yield* (yield* monitor(backend)).get("/metrics")
+      expect(text).toContain('weft_jobs{queue="mails",state="waiting"} 1')
+      expect(text).toContain('weft_jobs{queue="mails",state="delayed"} 0')
+      // Commands and the dashboard show their counts beside the lists, which still have the job as delayed.
+      const weft = runWeft({ WEFT_STORE: `weft://127.0.0.1:${yield* serve({}, backend)}` })
+      const printed = (...args: Array<string>) =>
+        Effect.promise(async () => (await weft("job", ...args, "--json")).printed)
+      expect(JSON.parse(yield* printed("queues"))).toMatchObject({ waiting: 0, delayed: 1 })
+      expect(yield* printed("list", "mails")).toContain('{"state":"delayed","jobs":1}')
+    })
   ))
 
 it("shows the depth and the age of every job queue of its store, although no worker runs", () =>

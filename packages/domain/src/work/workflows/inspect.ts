@@ -22,6 +22,7 @@ import { unknownStep } from "./stored/progress.ts"
 import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
 import { awaited, describe, maxWaitsFor, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
+import { listLengthsOf } from "../jobs/operations/backlog.ts"
 
 export { isSleep } from "./stored/Executions.ts"
 
@@ -115,7 +116,7 @@ export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found
   const ready = { from: nowMillis - maxBackoffMillis, before: nowMillis + 2 * maxBackoffMillis }
   const [jobs, active, delayed] = yield* Effect.all(
     [
-      queue.counts,
+      listLengthsOf(queue),
       queue.list({ state: "active", error: true }, { limit: maxStalled }),
       queue.list({ state: "delayed", error: true, ready }, { limit: maxStalled })
     ],

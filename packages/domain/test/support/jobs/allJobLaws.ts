@@ -3,6 +3,7 @@ import type { Law } from "../collections/concurrentLaws.ts"
 import { batchLaws } from "./batchLaws.ts"
 import { cancelLaws } from "./cancelLaws.ts"
 import { checkpointLaws } from "./checkpointLaws.ts"
+import { countLaws } from "./countLaws.ts"
 import { deadlineLaws } from "./deadlineLaws.ts"
 import { deathLaws } from "./deathLaws.ts"
 import { eventLaws } from "./eventLaws.ts"
@@ -28,6 +29,7 @@ export const allJobLaws: ReadonlyArray<Law> = [
   ...batchLaws,
   ...cancelLaws,
   ...checkpointLaws,
+  ...countLaws,
   ...deadlineLaws,
   ...deathLaws,
   ...eventLaws,

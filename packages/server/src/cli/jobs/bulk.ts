@@ -8,6 +8,7 @@ import * as Schema from "effect/Schema"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import type * as DJobs from "@weft/domain/DJobs"
+import { listLengthsOf } from "@weft/domain/internal"
 import { JobSchemas } from "@weft/domain/internal/client"
 import { truncateJson, dateOf } from "../../admin/columns.ts"
 import { valueTest } from "../../admin/valueTest.ts"
@@ -83,7 +84,7 @@ export const list = Command.make(
     const { handle, toJson } = queue
     const filter = filterOf(queue, conditions)
     if (Object.keys(filter).length === 0) {
-      const counts = yield* handle.counts
+      const counts = yield* listLengthsOf(handle)
       const rows = states.map((state): Row => ({ state, jobs: counts[state] }))
       return yield* printRows(json, rows)
     }

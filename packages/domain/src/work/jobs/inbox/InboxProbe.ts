@@ -48,18 +48,23 @@ export const relayAndRestart = (tx: TxView, relay: Effect.Effect<void, StoreErro
   return tx.restart("jobs that SQL had added were not relayed yet", beforeRestart)
 }
 
+/** `commitsWrites`: the body has written and succeeded, so all that the operation reads can cause a conflict. */
+type LastOperation = (tx: TxView, commitsWrites: boolean) => void
+
 /** The deferred operations, which run when the body of the current attempt has ended. */
 class LastOperations implements Participant {
   static readonly is = typeId(this, "LastOperations")
-  operations: Array<(tx: TxView) => void> = []
+  operations: Array<LastOperation> = []
 
   beforeBody(): undefined {
     this.operations = []
   }
 
-  afterBody(attempt: Attempt): Work {
+  afterBody(attempt: Attempt, hasSucceeded: boolean): Work {
     if (this.operations.length === 0) return undefined
-    const perform = (run: (tx: TxView) => void) => Effect.withFiber((fiber) => attempt.perform(run, fiber))
+    const commitsWrites = hasSucceeded && attempt.journal.hasWrites
+    const perform = (run: LastOperation) =>
+      Effect.withFiber((fiber) => attempt.perform((tx) => run(tx, commitsWrites), fiber))
     return Effect.forEach(this.operations.splice(0), perform, { discard: true })
   }
 }
@@ -68,7 +73,7 @@ class LastOperations implements Participant {
  * Defers an operation to the end of the transaction's body. In a single-operation transaction, does nothing and returns
  * `false`.
  */
-export const afterBody = (tx: TxView, operation: (tx: TxView) => void): boolean => {
+export const afterBody = (tx: TxView, operation: LastOperation): boolean => {
   const { transaction } = asAttempt(tx)
   if (transaction.isOneOperation) return false
   const deferred = transaction.find(LastOperations.is) ?? transaction.join(new LastOperations())

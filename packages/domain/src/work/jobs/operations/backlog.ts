@@ -4,22 +4,72 @@
  * A job of a group waits in that group's queue until it gets a permit. So the oldest job may be in the waiting list, in
  * the delayed list, or in a group.
  */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { decodePart } from "../../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { peekWithOwnWrites } from "../../../stm/operations/ownWrites.ts"
+import { mayWait } from "../../../stm/operations/waits.ts"
+import { afterBody } from "../inbox/InboxProbe.ts"
 import type { JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import { headRange } from "../stored/limits/groups.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { State } from "../types/JobTypes.ts"
 
-export const countsOf = (tx: TxView, cells: JobCells): Readonly<Record<State, number>> => {
-  cells.prefetchCounts(tx)
+type Counts = Readonly<Record<State, number>>
+
+/** Returns the lengths of the lists, in which a due job is delayed until a worker runs. Fetches `also` with them. */
+export const listLengths = (tx: TxView, cells: JobCells, also: ReadonlyArray<Range> = []): Counts => {
+  cells.prefetchCounts(tx, also)
   // The cast is right, because the object has an entry for each state.
   return Object.fromEntries(states.map((state) => [state, cells.count(tx, state)])) as Record<State, number>
 }
+
+/** Like the `counts` of a queue's handle, but returns its `listLengths`. For tools that show them beside the lists. */
+export const listLengthsOf = <R>(jobs: { readonly counts: Effect.Effect<Counts, StoreError, R> }): typeof jobs.counts =>
+  (jobs as unknown as { readonly listLengths: typeof jobs.counts }).listLengths
+
+/** Counts look at this many due jobs at most. */
+const maxDueJobs = 100
+
+/** Returns what `withDueJobs` reads: the due jobs, and the next one if the transaction may wait for it. */
+export const dueRanges = (tx: TxView, cells: JobCells): readonly [due: Range, ...next: ReadonlyArray<Range>] => {
+  const due = { ...cells.firstPageUntil("delayed", tx.nowMillis()), limit: maxDueJobs }
+  return mayWait(tx) ? [due, { start: due.end, end: prefixEnd(cells.lists.delayed), limit: 1 }] : [due]
+}
+
+/**
+ * Counts the due jobs of a queue, or of one of its groups, as waiting. A due schedule stands for its next job, and also
+ * stays delayed.
+ *
+ * A job can get another time without a change of any counter. So a transaction that waits, or a live query, must have the
+ * next job in its read set. A writer must not, or it would conflict with each debounce. Likewise, a writer that counts a
+ * group must not conflict with the due jobs of other groups.
+ */
+export const withDueJobs = <C extends Pick<Counts, "waiting" | "delayed">>(
+  tx: TxView,
+  cells: JobCells,
+  counts: C,
+  group?: string
+): C => {
+  if (counts.delayed === 0) return counts
+  const [due, later] = dueRanges(tx, cells)
+  const entries = group !== undefined && mayWait(tx) ? peekWithOwnWrites(tx, due) : tx.range(due)
+  afterBody(tx, (root, commitsWrites) => {
+    if (commitsWrites || root.range(due).length === maxDueJobs) return
+    for (const { key } of root.range(later!)) root.wakeAt(cells.timeAt("delayed", key))
+  })
+  const all = entries.map((entry) => cells.jobAt(entry).metadata)
+  const own = all.filter((job) => group === undefined || job.group?.key === group)
+  const jobs = own.filter(({ schedule }) => schedule === undefined)
+  return { ...counts, waiting: counts.waiting + own.length, delayed: counts.delayed - jobs.length }
+}
+
+export const countsOf = (tx: TxView, cells: JobCells): Counts =>
+  withDueJobs(tx, cells, listLengths(tx, cells, dueRanges(tx, cells)))
 
 /**
  * The waiting list is sorted by priority first, so each priority has its own oldest job. Finding it costs a round trip,

@@ -13,11 +13,12 @@ import { finiteMillis, groupOf, rateOf } from "../stored/newJob.ts"
 import { readInSteps } from "../stored/pages.ts"
 import type { JobGroup } from "../types/ControlTypes.ts"
 import { limitOptionNames, withoutPause } from "../types/optionNames.ts"
+import { dueRanges, withDueJobs } from "./backlog.ts"
 import { type JobQueue, lookAtJobs } from "./JobQueue.ts"
 
 const countsOf = (tx: TxView, cells: JobCells, group: string) => {
   const { groups } = cells
-  tx.prefetch([groups.lengthKey(group)], [groups.permitRange(group)])
+  tx.prefetch([groups.lengthKey(group)], [groups.permitRange(group), ...dueRanges(tx, cells)])
   const counts = { waiting: 0, delayed: 0, blocked: tx.counter(groups.lengthKey(group)), active: 0 }
   const permits = groups.permitsOf(tx, group)
   // The cell of a permit says where its job is, but a worker's take does not update that cell. So if a permit says
@@ -29,7 +30,7 @@ const countsOf = (tx: TxView, cells: JobCells, group: string) => {
     counts[state] += permits.filter(({ place }) => place[0] === state).length
     for (const _ of readInSteps(tx, groups.outside(group, state))) counts[state]++
   }
-  return counts
+  return withDueJobs(tx, cells, counts, group)
 }
 
 export const jobGroup = <A>(queue: JobQueue<A>, given: string): JobGroup<any> => {

@@ -446,9 +446,9 @@ export class JobCells extends JobKeys {
    * Fetches all counts in one round trip. Busy workers would change them between two round trips, and the transaction
    * would have to run again.
    */
-  prefetchCounts(tx: TxView): void {
+  prefetchCounts(tx: TxView, also: ReadonlyArray<Range>): void {
     const counters = new Set(JobSchemas.states.map((state) => this.counterKey(state)))
-    tx.prefetch([...counters], [{ start: this.lists.active, end: prefixEnd(this.lists.active) }])
+    tx.prefetch([...counters], [{ start: this.lists.active, end: prefixEnd(this.lists.active) }, ...also])
   }
 
   /**

@@ -137,11 +137,13 @@ export interface JobGroup<out R = Store> {
    */
   readonly controls: Effect.Effect<Controls, StoreError, R>
   /**
-   * Returns how many jobs of the group are in each state, for the jobs that are not done.
+   * Returns how many jobs of the group are in each state, for the jobs that are not done. Those among the queue's
+   * first 100 due jobs count as `waiting`, as in the queue's `counts`.
    *
    * - Errors: `InvalidInput` or `LimitExceeded` for a group key that `add` would refuse.
    * - Conflicts: every change of the state of such a job.
-   * - Cost: 3 ranges. It reads a cell for each job that has a permit, has a delay, or waits for children.
+   * - Cost: 4 ranges. It reads those due jobs, and a cell for each job that has a permit, has a delay, or waits for
+   *   children.
    */
   readonly counts: Effect.Effect<typeof GroupCounts.Type, StoreError, R>
 }

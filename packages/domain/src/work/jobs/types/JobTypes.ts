@@ -633,11 +633,15 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
     page?: { readonly after?: Pick<Child, "index"> | undefined; readonly limit?: number | undefined }
   ) => Effect.Effect<ReadonlyArray<Child<B>>, StoreError, R>
   /**
-   * Returns how many jobs are in each state.
+   * Returns how many jobs are in each state. A delayed job that is due counts as `waiting`, even if no worker runs. A
+   * due schedule adds 1 to `waiting`, and stays `delayed`. A transaction that waits for a count wakes when a job is due.
+   *
+   * Only the first 100 due jobs count so. Above that, `waiting` is a lower bound until a worker runs. Until then, `get`,
+   * `list` and the bulk actions treat all due jobs as `delayed`. A worker may then find one blocked by its group.
    *
    * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: every change of a job's state.
-   * - Cost: 4 reads, 1 range of the active jobs.
+   * - Cost: 4 reads, the active jobs, and up to 100 due jobs, in one round trip.
    *
    * @example
    * ```ts run

@@ -223,6 +223,11 @@ export const jobsSubject: Subject<Jobs, Model> = {
   readEverything: (jobs) => ({
     text: "counts",
     effect: jobs.counts,
-    model: (m) => Object.fromEntries(states.map((s) => [s, m.jobs.filter(({ state }) => state === s).length]))
+    model: (m, now) => {
+      const counted = m.jobs.map(({ readyMillis, state }) =>
+        state === "delayed" && readyMillis <= now ? "waiting" : state
+      )
+      return Object.fromEntries(states.map((s) => [s, counted.filter((state) => state === s).length]))
+    }
   })
 }
