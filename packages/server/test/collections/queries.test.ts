@@ -9,7 +9,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import * as Latch from "effect/Latch"
 import * as Logger from "effect/Logger"
-import { DMap, Store, Tx } from "@weft/domain"
+import { DJobs, DMap, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { nextOf } from "@weft/domain/test/collections/liveLaws"
@@ -42,7 +42,14 @@ const above = ServerQuery.make("above", {
 const writing = ServerQuery.make("writing", { payload: {}, success: Schema.Void, run: () => scores.set("x", 1) })
 const broken = ServerQuery.make("broken", { payload: {}, success: Schema.Void, run: () => Effect.die("broken") })
 
-const collections = { scores, above, writing, broken }
+const mails = DJobs.make("mails", { value: Schema.Int })
+const backlog = ServerQuery.make("backlog", {
+  payload: {},
+  success: Schema.Int,
+  run: () => Effect.map(mails.counts, ({ waiting }) => waiting)
+})
+
+const collections = { scores, above, writing, broken, mails, backlog }
 const remote = Collections.remote(collections)
 
 const serveAs = (user?: string) =>
@@ -62,6 +69,19 @@ const connected = <A, E, R>(program: Effect.Effect<A, E, R>, user?: string) =>
     Effect.provideService(References.MinimumLogLevel, "None"),
     Effect.provide(Store.layerMemory)
   )
+
+it.live("a client's live query and its `counts` see a job that becomes due, although no worker runs", () =>
+  connected(
+    Effect.gen(function* () {
+      yield* remote.mails.add(1, { id: "a", delay: "1 day" })
+      const next = yield* nextOf(remote.backlog.live({}))
+      assert.strictEqual(yield* next, 0)
+      yield* remote.mails.change("a", { delay: 20 })
+      assert.strictEqual(yield* next, 1)
+      assert.include(yield* remote.mails.counts, { waiting: 1, delayed: 0 })
+    })
+  )
+)
 
 it.live("a client runs a query once or as a live query, and gets its typed errors", () =>
   connected(

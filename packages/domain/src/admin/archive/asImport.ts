@@ -14,7 +14,7 @@ import { Restorer } from "../backup/Restorer.ts"
  * Runs `check`, and then `fill` while the store is closed to all other engines. So nothing else may use the caller's engine.
  * `check` learns whether an earlier import has not finished. Without `fill`, the store stays as it is.
  */
-export const asImport = Effect.fnUntraced(function* <E, R, E2, R2>(
+export const asImport = Effect.fnUntraced(function* <E, R, E2 = never, R2 = never>(
   check: (isUnfinished: boolean) => Effect.Effect<unknown, E, R>,
   fill: Effect.Effect<void, E2, R2> | undefined
 ) {

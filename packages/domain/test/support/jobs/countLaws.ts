@@ -5,6 +5,7 @@ import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import { TestClock } from "effect/testing"
 import * as DJobs from "../../../src/work/jobs/DJobs.ts"
+import type { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import { ofKind } from "../schemas/schemaKinds.ts"
@@ -13,8 +14,8 @@ import { expectStates, failNext } from "./support.ts"
 const make = (name: string) => DJobs.make(name, { value: ofKind(Schema.Int), retry: Schedule.spaced("1 minute") })
 
 /** Checks `[waiting, delayed]`, alone and inside a transaction. */
-const expectCounts = <E, R>(
-  counts: Effect.Effect<{ waiting: number; delayed: number }, E, R>,
+const expectCounts = (
+  counts: Effect.Effect<{ waiting: number; delayed: number }, unknown, Store>,
   expected: [number, number]
 ) =>
   Effect.forEach([counts, Tx.transact(counts)], (read) =>

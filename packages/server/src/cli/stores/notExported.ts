@@ -13,26 +13,17 @@ const maxNames = 20
 export const isTupleSpace = (entry: Catalog.Entry | Catalog.Unreadable): boolean =>
   entry.kind === "unreadable" && entry.storedKind === "TupleSpace"
 
-/** Returns each kind of data that an export of all collections lacks. Without `names`, this user may not look for it. */
+/** Returns each kind of data that an export of all collections lacks. Like that export, it needs an administrator. */
 export const notExported = Effect.gen(function* () {
   const entries = yield* Catalog.list
   const known = new Set(entries.map(({ name }) => name))
-  const lookups = Object.entries({
-    "tuple spaces": Effect.succeed(entries.filter(isTupleSpace).map(({ name }) => name)),
-    latches: InspectInbox.namesBelow(shared.latches, maxNames),
-    barriers: InspectInbox.namesBelow(shared.barriers, maxNames),
-    "jobs from SQL for unknown queues": Effect.map(InspectInbox.queues, (all) => all.filter((name) => !known.has(name)))
-  })
-  const found = yield* Effect.forEach(lookups, ([kind, lookup]) =>
-    Effect.map(
-      Effect.catchReason(lookup, "StoreError", "Denied", () => Effect.undefined),
-      (names) => ({ kind, names })
-    )
-  )
-  return found.filter(({ names }) => names?.length !== 0)
+  return [
+    { kind: "tuple spaces", names: entries.filter(isTupleSpace).map(({ name }) => name) },
+    { kind: "latches", names: yield* InspectInbox.namesBelow(shared.latches, maxNames) },
+    { kind: "barriers", names: yield* InspectInbox.namesBelow(shared.barriers, maxNames) },
+    { kind: "jobs from SQL for unknown queues", names: (yield* InspectInbox.queues).filter((name) => !known.has(name)) }
+  ].filter(({ names }) => names.length > 0)
 })
 
 export const describeNotExported = ({ kind, names }: Effect.Success<typeof notExported>[number]): string =>
-  names === undefined
-    ? `Left out: ${kind}, if there are any. Only an administrator can see them, and only \`weft backup\` copies them.`
-    : `Left out: ${kind} (${names.length < maxNames ? "" : "such as "}${names.slice(0, maxNames).join(", ")}). Only \`weft backup\` copies them.`
+  `Left out: ${kind} (${names.length < maxNames ? "" : "such as "}${names.slice(0, maxNames).join(", ")}). Only \`weft backup\` copies them.`
