@@ -22,7 +22,7 @@ import { unknownStep } from "./stored/progress.ts"
 import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
 import { awaited, describe, maxWaitsFor, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
-import { listLengthsOf } from "../jobs/operations/backlog.ts"
+import { listLengthsOf } from "../jobs/inbox/countJobs.ts"
 
 export { isSleep } from "./stored/Executions.ts"
 

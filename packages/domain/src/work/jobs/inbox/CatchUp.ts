@@ -19,7 +19,8 @@ import * as Operation from "../../../stm/operations/Operation.ts"
 import type { CatchesUp, Subject } from "../operations/JobQueue.ts"
 import type { Inbox } from "./Inbox.ts"
 import { transactionOf } from "../../../stm/operations/waits.ts"
-import { afterBody, allowsOtherCommits, InboxProbe, relayAndRestart } from "./InboxProbe.ts"
+import { afterBody } from "../../../stm/operations/afterBody.ts"
+import { allowsOtherCommits, InboxProbe, relayAndRestart } from "./InboxProbe.ts"
 import { hasInbox } from "../operations/inboxRows.ts"
 
 /**

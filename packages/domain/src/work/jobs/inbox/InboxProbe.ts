@@ -4,8 +4,8 @@
  * directly to the store. A probe is in no read set. Later attempts of the transaction reuse its result, until
  * `CatchUp.ts` calls `discardStale` to probe again after the transaction's body.
  *
- * This file also has the hooks into the engine that `CatchUp.ts` needs: to restart a transaction after a *relay*, which
- * turns the inbox's rows into jobs, and to defer an operation to the end of the body.
+ * This file also has the hook into the engine that `CatchUp.ts` needs to restart a transaction after a *relay*, which
+ * turns the inbox's rows into jobs.
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -15,11 +15,9 @@ import { closedError, isDenial } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range, ReadReply } from "../../../core/commits/Commit.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { typeId } from "../../../core/typeId.ts"
 import { outsideLocks } from "../../../stm/run/eventually.ts"
 import { engineIn } from "../../../stm/engine/Engine.ts"
 import { asAttempt, type Attempt } from "../../../stm/kernel/Attempt.ts"
-import type { Participant, Work } from "../../../stm/kernel/Participant.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { isAsync } from "../../../stm/reads/AsyncSnapshot.ts"
 import { outsideTransactions } from "../../../stm/context/outsideTransactions.ts"
@@ -46,39 +44,6 @@ export const relayAndRestart = (tx: TxView, relay: Effect.Effect<void, StoreErro
     return outsideLocks(outsideTransactions(relay))
   })
   return tx.restart("jobs that SQL had added were not relayed yet", beforeRestart)
-}
-
-/** `commitsWrites`: the body has written and succeeded, so all that the operation reads can cause a conflict. */
-type LastOperation = (tx: TxView, commitsWrites: boolean) => void
-
-/** The deferred operations, which run when the body of the current attempt has ended. */
-class LastOperations implements Participant {
-  static readonly is = typeId(this, "LastOperations")
-  operations: Array<LastOperation> = []
-
-  beforeBody(): undefined {
-    this.operations = []
-  }
-
-  afterBody(attempt: Attempt, hasSucceeded: boolean): Work {
-    if (this.operations.length === 0) return undefined
-    const commitsWrites = hasSucceeded && attempt.journal.hasWrites
-    const perform = (run: LastOperation) =>
-      Effect.withFiber((fiber) => attempt.perform((tx) => run(tx, commitsWrites), fiber))
-    return Effect.forEach(this.operations.splice(0), perform, { discard: true })
-  }
-}
-
-/**
- * Defers an operation to the end of the transaction's body. In a single-operation transaction, does nothing and returns
- * `false`.
- */
-export const afterBody = (tx: TxView, operation: LastOperation): boolean => {
-  const { transaction } = asAttempt(tx)
-  if (transaction.isOneOperation) return false
-  const deferred = transaction.find(LastOperations.is) ?? transaction.join(new LastOperations())
-  deferred.operations.push(operation)
-  return true
 }
 
 /** The probes of the inbox in one transaction. */

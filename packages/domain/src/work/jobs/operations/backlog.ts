@@ -4,15 +4,13 @@
  * A job of a group waits in that group's queue until it gets a permit. So the oldest job may be in the waiting list, in
  * the delayed list, or in a group.
  */
-import type * as Effect from "effect/Effect"
-import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { decodePart } from "../../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { peekWithOwnWrites } from "../../../stm/operations/ownWrites.ts"
 import { mayWait } from "../../../stm/operations/waits.ts"
-import { afterBody } from "../inbox/InboxProbe.ts"
+import { afterBody } from "../../../stm/operations/afterBody.ts"
 import type { JobCells } from "../stored/JobCells.ts"
 import { keysAfter } from "../stored/JobKeys.ts"
 import { headRange } from "../stored/limits/groups.ts"
@@ -27,10 +25,6 @@ export const listLengths = (tx: TxView, cells: JobCells, also: ReadonlyArray<Ran
   // The cast is right, because the object has an entry for each state.
   return Object.fromEntries(states.map((state) => [state, cells.count(tx, state)])) as Record<State, number>
 }
-
-/** Like the `counts` of a queue's handle, but returns its `listLengths`. For tools that show them beside the lists. */
-export const listLengthsOf = <R>(jobs: { readonly counts: Effect.Effect<Counts, StoreError, R> }): typeof jobs.counts =>
-  (jobs as unknown as { readonly listLengths: typeof jobs.counts }).listLengths
 
 /** Counts look at this many due jobs at most. */
 const maxDueJobs = 100
