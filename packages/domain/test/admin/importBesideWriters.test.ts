@@ -7,7 +7,9 @@ import * as Stream from "effect/Stream"
 import * as Archive from "../../src/admin/archive/Archive.ts"
 import { Importer } from "../../src/admin/archive/Importer.ts"
 import { hasCode } from "../../src/backend/errors.ts"
+import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
 import { StoreError } from "../../src/backend/StoreError.ts"
+import { restoreMarker } from "../../src/core/SystemKeys.ts"
 import { blockBytes } from "../../src/core/values/blockBytes.ts"
 import { fromCounter } from "../../src/core/values/Value.ts"
 import { DBytes, DCounter, DDoc, DJobs, DList, DMap, DQueue, DRef, DSet, DTopic, Store, Tx } from "../../src/index.ts"
@@ -15,6 +17,7 @@ import * as Operation from "../../src/stm/operations/Operation.ts"
 import { OutboxCells } from "../../src/work/jobs/stored/OutboxCells.ts"
 import { OnDeadQueue } from "../../src/work/jobs/stored/states/OnDeadQueue.ts"
 import { exportText, importText, inNewStore } from "../support/collections/archiveLaws.ts"
+import * as FarStore from "../support/FarStore.ts"
 
 type Step<A = unknown> = Effect.Effect<A, unknown, Store>
 
@@ -119,3 +122,22 @@ for (const [what, prefix] of [
       assert.include(String(yield* Effect.flip(importText([jobs], text))), "is not empty")
     }).pipe(inNewStore)
   )
+
+it.live("an import stops emptying a collection when a restore begins", () =>
+  Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const { run } = yield* FarStore.openProcess(server)
+    const text = yield* run(exportText([set]))
+    yield* run(Tx.transact(Effect.all(Array.from({ length: 1_500 }, (_, i) => set.add(i)))))
+    const mark = Effect.orDie(run(Operation.make(Store, "restore", (tx) => tx.set(restoreMarker, fromCounter(1)))))
+    const far = FarStore.remote(server, { there: Effect.void })
+    const importer = yield* FarStore.openProcess({
+      ...far,
+      commit: (requests) =>
+        Effect.tap(far.commit(requests), () =>
+          requests.some(({ writes }) => writes.some(({ _tag }) => _tag === "DeleteRange")) ? mark : Effect.void
+        )
+    })
+    assert.include(String(yield* Effect.flip(importer.run(importText([set], text, true)))), "being restored")
+  })
+)
