@@ -143,6 +143,7 @@ const domainOrder: ReadonlyArray<ReadonlyArray<string>> = [
   "admin/",
   "partitions/",
   "tenants/",
+  "application/",
   "effect/",
   "public/"
 ].map((level) => [level].flat())

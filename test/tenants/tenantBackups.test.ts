@@ -7,13 +7,15 @@ import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
 import { Effect, FileSystem, Layer, Logger, Option, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { stableText } from "@weft/domain/test/stableText"
+import { backUp } from "../../packages/domain/src/application/backUp.ts"
+import { verify } from "../../packages/domain/src/application/manifest.ts"
+import { restore } from "../../packages/domain/src/application/restore.ts"
 import { unavailable } from "../../packages/domain/src/backend/errors.ts"
 import { partitionMarker, restoreMarker } from "../../packages/domain/src/core/SystemKeys.ts"
 import { jsonValue } from "../../packages/domain/src/core/values/JsonValue.ts"
 import { fromCounter } from "../../packages/domain/src/core/values/Value.ts"
 import { DRef, Store, type StoreError, Tx } from "../../packages/domain/src/index.ts"
 import * as Operation from "../../packages/domain/src/stm/operations/Operation.ts"
-import { backUp, restore, verify } from "../../packages/domain/src/tenants/backups.ts"
 import { Directory } from "../../packages/domain/src/tenants/Directory.ts"
 import { TenantStores } from "../../packages/domain/src/tenants/TenantStores.ts"
 import { keysIn, Shared } from "../../packages/domain/test/support/tenantSuite.ts"
@@ -33,7 +35,13 @@ const setUp = Effect.gen(function* () {
     Effect.provide(self, Shared.layer(stores.backend("shared"), { reportInterval: 0 }), { local: true })
   const inTenant = <A>(name: string, self: Effect.Effect<A, StoreError, Store>) =>
     script(Effect.provide(self, tenants.layer(name)))
+  const parts = Effect.map(Shared, (store) => [
+    { kind: "store" as const, name: "shared", store },
+    { kind: "tenants" as const, name: "Tenants", all: tenants }
+  ])
+  const saveTo = (to: string) => script(Effect.flatMap(parts, (all) => backUp(all, to)))
   return {
+    saveTo,
     folder,
     stores,
     tenants,
@@ -43,9 +51,13 @@ const setUp = Effect.gen(function* () {
       Effect.forEach(names, (name) => inTenant(name, note.get))
     ),
     states: Effect.map(script(directory.all), (all) => all.map(([name, { state }]) => `${name} ${state}`)),
-    save: script(backUp(tenants, folder)),
+    save: saveTo(folder),
     load: (onBegin: Effect.Effect<unknown, StoreError> = Effect.void, replace = true) =>
-      script(restore(tenants, folder, { replace, onBegin: Effect.orDie(Effect.asVoid(onBegin)) }))
+      script(
+        Effect.flatMap(Effect.all([parts, verify(folder)]), ([all, verified]) =>
+          restore(all, verified, { replace, onBegin: Effect.orDie(Effect.asVoid(onBegin)) })
+        )
+      )
   }
 })
 
@@ -71,7 +83,7 @@ test("a backup writes one file per tenant, whatever its name, into a folder with
   for (const name of names) yield* write(name, name)
   yield* Effect.all([save, load()])
   expect(yield* notes).toEqual(names)
-  expect(readdirSync(folder)).toHaveLength(5)
+  expect(readdirSync(`${folder}/1-Tenants`)).toHaveLength(3)
   if (process.platform !== "win32") expect(statSync(folder).mode & 0o777).toBe(0o700)
 })
 
@@ -94,12 +106,12 @@ test("a backup that lacks a tenant fails, and can't be restored", function* ({ l
   yield* write("a", "monday")
   stores.before("open", "a", down)
   expect((yield* Effect.flip(save)).message).toContain("not complete")
-  expect((yield* Effect.flip(load())).message).toContain("no readable tenants.json")
+  expect((yield* Effect.flip(load())).message).toContain("no readable application.json")
 })
 
-test("verify rejects a directory.backup from another backup", function* ({ folder, save, script, tenants, write }) {
-  yield* Effect.all([write("a", "monday"), save, write("b", "tuesday"), script(backUp(tenants, `${folder}2`))])
-  copyFileSync(`${folder}2/directory.backup`, `${folder}/directory.backup`)
+test("verify rejects the copy of the directory from another backup", function* ({ folder, save, saveTo, write }) {
+  yield* Effect.all([write("a", "monday"), save, write("b", "tuesday"), saveTo(`${folder}2`)])
+  copyFileSync(`${folder}2/0-shared.backup`, `${folder}/0-shared.backup`)
   expect(stableText((yield* Effect.flip(verify(folder))).message)).toMatchSnapshot()
 })
 
@@ -113,9 +125,9 @@ test("a restore fails before it begins if a store is not empty, is down, or is a
   const refusal = (replace: boolean) =>
     Effect.map(Effect.flip(load(Effect.die("The restore has begun"), replace)), ({ message }) => message)
   for (const name of ["shared", "a"]) stores.servers.delete(name)
-  expect(yield* refusal(false)).toMatch(/"b" .* not empty/)
+  expect(yield* refusal(false)).toMatch(/"b": .* not empty/)
   stores.before("open", "b", down)
-  expect(yield* refusal(true)).toMatch(/"b" .* down/)
+  expect(yield* refusal(true)).toMatch(/"b": down/)
   yield* stores.directly("a")(Operation.make(Store, "mark", (tx) => tx.set(partitionMarker, jsonValue({ index: 0 }))))
   expect(yield* refusal(true)).toContain("is a partition")
 })
@@ -125,9 +137,9 @@ test("a restore revives no tenant that is removed before or during it", function
   const remove = (name: string) => Effect.map(script(tenants.remove(name)), () => stores.servers.delete(name))
   for (const name of ["before", "during", "stays"]) yield* write(name, "monday")
   yield* Effect.all([save, remove("before")])
-  const { summaries } = yield* load(remove("during"))
+  const { parts } = yield* load(remove("during"))
   expect(yield* states).toEqual(["before removed", "during removed", "stays ready"])
-  expect(summaries.map(({ tenant }) => tenant)).not.toContain("before")
+  expect(parts[1]!.files.map(({ tenant }) => tenant)).not.toContain("before")
   expect(yield* keysIn(stores.backend("before"))).toEqual([])
   const wakeUps = yield* script(Effect.forEach(["before", "during", "stays"], directory.wakeUps.jobs.get))
   expect(wakeUps.map(Option.isSome)).toEqual([false, false, true])
@@ -145,6 +157,7 @@ test("a restore stops if it can't read the directory", function* ({ load, notes,
   yield* Effect.all([write("a", "monday"), save, write("newer", "tuesday")])
   const error = yield* Effect.flip(load(Effect.sync(() => stores.before("read", "shared", down))))
   expect(error.message).toContain("The restore is not complete")
+  yield* load()
   expect(yield* notes).toEqual(["monday", "tuesday"])
 })
 

@@ -22,6 +22,7 @@ import type { Journal } from "./internal/file/Presence.ts"
 import { defaultPollMillis } from "./internal/file/ProcessSignals.ts"
 import { lockRetryMillis, Writer } from "./internal/file/Writer.ts"
 import * as SqliteError from "./internal/file/sqliteError.ts"
+import { BeforeFileOpens } from "./internal/shared/BeforeFileOpens.ts"
 import { MayCreate, noStore } from "./internal/shared/creation.ts"
 import { diskProblems } from "./internal/shared/disk.ts"
 import { changesAfter, outcome } from "./internal/shared/storeMethods.ts"
@@ -82,6 +83,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
   yield* requireKnownOptions("FileBackend", options, optionNames)
   yield* checkFormat
   if (!(yield* MayCreate) && !existsSync(options.path)) return yield* noStore(`the file ${options.path}`)
+  yield* (yield* BeforeFileOpens)({ path: options.path, journal: options.journal ?? "wal" })
   const pollMillis = yield* convertOptions(() => wholeMillis("pollInterval", options.pollInterval ?? defaultPollMillis))
   const ownLimits = yield* convertOptions(() => givenLimits(options.limits))
   const limits = MachineLimits.make({ ...(yield* DefaultLimits), ...ownLimits })

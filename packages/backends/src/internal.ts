@@ -2,6 +2,7 @@
 export { fileFromText } from "./internal/file/settings.ts"
 export { Replica } from "./internal/raft/Replica.ts"
 export { raftOptionsOf } from "./internal/raft/settings.ts"
+export { BeforeFileOpens } from "./internal/shared/BeforeFileOpens.ts"
 export { type Contents, followFiles } from "./internal/shared/followFiles.ts"
 export { IsCommand, MayCreate } from "./internal/shared/creation.ts"
 export { diskProblems } from "./internal/shared/disk.ts"

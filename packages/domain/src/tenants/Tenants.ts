@@ -163,10 +163,9 @@ const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, 
     yield* assignPrefixByName(Context.get(built, Store), id, name)
     return yield* buildLayer(options.layer, name, Context.get(built, Store), scope)
   })
-  return classOf(
-    id,
-    Effect.map(openTenants(id, open, options.idleTimeToLive), ({ map }) => map)
-  )
+  const make = Effect.map(openTenants(id, open, options.idleTimeToLive), ({ map }) => map)
+  // The command line says that it can't find the stores of such a class.
+  return Object.assign(classOf(id, make), { "~tenantStores": undefined })
 }
 
 const classWithDirectory = <D, E, R, S, E2, R2>(id: string, options: DirectoryOptions<D, E, R, S, E2, R2>) => {

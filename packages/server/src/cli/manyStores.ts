@@ -1,94 +1,157 @@
-/** The option `--module`, by which a command finds all partitions or all tenants of an application. */
+/** The option `--module`, by which a command finds all stores of an application. */
 import * as path from "node:path"
 import { pathToFileURL } from "node:url"
+import * as Cause from "effect/Cause"
+import * as Console from "effect/Console"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Predicate from "effect/Predicate"
-import type * as CliError from "effect/cli/CliError"
 import * as Flag from "effect/cli/Flag"
 import { LogsSettings, MayCreate } from "@weft/backends/internal"
-import type { TenantStores, WholeSet } from "@weft/domain/internal"
+import type { ApplicationPart, TenantStores, WholeSet } from "@weft/domain/internal"
+import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { defaultStore, refuse, type Target } from "./common.ts"
 import { optional } from "./flags.ts"
 
-/**
- * All partitions of an application. The error type is assumed: the command line can't know the errors of a module's
- * backends, but Weft's own backends fail with `StoreError`.
- */
+/** All partitions of one class. Its backends need no services here, because the module's `stores` provides them. */
 export type Partitions = WholeSet<StoreError, never>
 
-/** All tenants of an application. Their stores need no services here, because the module's `layer` provides them. */
+/** All tenants of one class. */
 export type Tenants = TenantStores<StoreError, never, never>
+
+/** The stores of a module, in the order of a backup. `failures` says why some of its `stores` did not open. */
+export interface Opened {
+  readonly parts: ReadonlyArray<ApplicationPart>
+  readonly failures: ReadonlyArray<string>
+}
 
 type Exports = Readonly<Record<string, unknown>>
 
 export const module = optional(
   Flag.String("module"),
-  "A module that exports a class of Partitions.Service, or of Tenants.Service with a directory. The command then works on all its stores, instead of --store"
+  "A module that exports `stores`, a list of the Layers that open them, and any classes of partitions and tenants. The command then works on all these stores, instead of --store"
 )
 
-const load = (file: string) =>
-  Effect.catch(
-    Effect.tryPromise((): Promise<Exports> => import(pathToFileURL(path.resolve(file)).href)),
-    ({ cause }) => refuse(`The module ${file} can't be loaded: ${String(cause)}. Check it by running it with node.`)
-  )
-
-const exportedValuesOf = <A>(exports: Exports, key: string): ReadonlyArray<A> => [
-  ...new Set(Object.values(exports).flatMap((each) => (Predicate.hasProperty(each, key) ? [each[key] as A] : [])))
-]
-
-/**
- * Runs an effect with the services of the module's export `layer`. That Layer must provide the store of the tenant
- * directory, because a `Tenants.Service` class knows only that store's name.
- */
-export type WithDirectory = <A, E, R>(
-  use: Effect.Effect<A, E, R>
-) => Effect.Effect<A, E | CliError.UserError | StoreError, R>
-
-const withDirectoryOf =
-  (file: string, { layer }: Exports, { directory: { store } }: Tenants): WithDirectory =>
-  (use) =>
-    Effect.scopedWith(
-      Effect.fnUntraced(function* (scope) {
-        // The cast can't be checked, because the types of a module are gone when it runs.
-        const services = Layer.isLayer(layer)
-          ? yield* Layer.buildWithScope(layer as unknown as Layer.Layer<never, StoreError>, scope)
-          : undefined
-        if (services?.mapUnsafe.has(store.key) === true) return yield* Effect.provideContext(use, services)
-        return yield* refuse(
-          `The module ${file} does not provide the store of the directory, ${store.key}. No tenant was opened. Export its Layer as \`layer\`, with everything the tenants' backends need.`
-        )
-      })
-    )
-
-/**
- * Runs a command on the partitions or tenants that a module exports. It opens none of their stores, and does not build
- * the Layer in the `layer` option of their service class.
- */
-export const onModule = Effect.fnUntraced(function* <A, E, R, A2 = never, E2 = never, R2 = never>(
-  file: string,
-  { create = false, store }: Target,
-  onPartitions: (all: Partitions) => Effect.Effect<A, E, R>,
-  onTenants?: (all: Tenants, withDirectory: WithDirectory) => Effect.Effect<A2, E2, R2>
-) {
+const load = Effect.fnUntraced(function* (file: string, { store }: Target) {
   // Ignoring --store could send a restore to other stores than the user has in mind.
   if (store !== (yield* Effect.orDie(defaultStore)))
     return yield* refuse("--module names the stores, so it can't be combined with --store. Nothing was opened.")
-  const exports = yield* load(file)
-  const partitions = exportedValuesOf<Partitions>(exports, "~wholeSet")
-  const tenants = onTenants === undefined ? [] : exportedValuesOf<Tenants>(exports, "~tenantStores")
-  const count = partitions.length + tenants.length
-  const kinds = `Partitions.Service${onTenants === undefined ? "" : ", or of Tenants.Service with a directory"}`
-  if (count !== 1)
-    return yield* refuse(
-      `The module ${file} exports ${count === 0 ? "no class" : "several classes"} of ${kinds}. Nothing was opened. Give a module that exports exactly one.`
-    )
-  const use = Effect.gen(function* () {
-    const [all] = tenants
-    return all === undefined
-      ? yield* onPartitions(partitions[0]!)
-      : yield* onTenants!(all, withDirectoryOf(file, exports, all))
-  })
-  return yield* use.pipe(Effect.provideService(MayCreate, create), Effect.provideService(LogsSettings, false))
+  return yield* Effect.catch(
+    Effect.tryPromise((): Promise<Exports> => import(pathToFileURL(path.resolve(file)).href)),
+    ({ cause }) => refuse(`The module ${file} can't be loaded: ${String(cause)}. Check it by running it with node.`)
+  )
 })
+
+const asCommand = ({ create = false }: Target) =>
+  Effect.provideContext(Context.add(Context.make(MayCreate, create), LogsSettings, false))
+
+const membersAt = <A>(values: ReadonlyArray<unknown>, key: string): ReadonlyArray<A> => [
+  ...new Set(values.flatMap((each) => (Predicate.hasProperty(each, key) ? ((each[key] as A | undefined) ?? []) : [])))
+]
+
+/** Runs a command on the one class of partitions that a module exports. It opens none of their stores. */
+export const onPartitions = Effect.fnUntraced(function* <A, E, R>(
+  file: string,
+  target: Target,
+  use: (all: Partitions) => Effect.Effect<A, E, R>
+) {
+  const classes = membersAt<Partitions>(Object.values(yield* load(file, target)), "~wholeSet")
+  if (classes.length === 1) return yield* asCommand(target)(use(classes[0]!))
+  return yield* refuse(
+    `The module ${file} exports ${classes.length === 0 ? "no class" : "several classes"} of Partitions.Service. Nothing was opened. Give a module that exports exactly one.`
+  )
+})
+
+const storePrefix = "@weft/Store/"
+
+const nameOf = (key: string): string => key.slice(storePrefix.length)
+
+/** Returns what a module's exports reveal of its stores. Its partitions include those that its functions run in. */
+const usesOf = Effect.fnUntraced(function* (exports: Exports) {
+  // These load most of the server, which other commands don't need.
+  const [{ memberOf }, { partitionSetsOf }] = yield* Effect.promise(() =>
+    Promise.all([import("./servers/userModule.ts"), import("../serve/partitions/partitionOf.ts")])
+  )
+  const values = [...Object.values(exports), ...Object.values(exports["default"] ?? {})]
+  const members = values.filter((each) => memberOf(each) !== undefined)
+  const partitionClasses = [...values.filter(Predicate.hasProperty("~wholeSet")), ...partitionSetsOf({ ...members })]
+  const tenantClasses = values.filter(Predicate.hasProperty("~tenantStores"))
+  const tenants = membersAt<Tenants>(tenantClasses, "~tenantStores")
+  const named = membersAt([...values, ...members.map((each) => memberOf(each)!.store)], "key")
+    .filter(Predicate.isString)
+    .filter((key) => key.startsWith(storePrefix) && key !== Store.key)
+  const withoutDirectory = tenantClasses.filter((each) => each["~tenantStores"] === undefined)
+  return {
+    partitions: membersAt<Partitions>(partitionClasses, "~wholeSet"),
+    tenants,
+    neededKeys: [...named, ...tenants.map(({ directory }) => directory.store.key)],
+    classLayers: membersAt([...partitionClasses, ...tenantClasses], "layer"),
+    unlistedTenants: membersAt<string>(withoutDirectory, "key")
+  }
+})
+
+/** Builds the Layers until the scope closes. One that fails does not stop the others. */
+const openStores = Effect.fnUntraced(function* (layers: ReadonlyArray<Layer.Layer<never, unknown>>) {
+  const [memoMap, scope] = [yield* Layer.makeMemoMap, yield* Effect.scope]
+  const build = (layer: (typeof layers)[number]) => Effect.exit(Layer.buildWithMemoMap(layer, memoMap, scope))
+  const exits = yield* Effect.forEach(layers, build, { concurrency: "unbounded" })
+  return {
+    services: Context.mergeAll(...exits.filter(Exit.isSuccess).map(({ value }) => value)),
+    failures: exits.flatMap((exit, index) =>
+      Exit.isSuccess(exit) ? [] : `stores[${index}]: ${Cause.prettyErrors(exit.cause)[0]?.message}`
+    )
+  }
+})
+
+const refuseLack = (file: string, what: string) =>
+  refuse(
+    `The module ${file} does not provide ${what}. Nothing was changed. Export \`stores\`, a list of Layers that only open the stores and provide what their backends need. The export \`layer\` is not used, because it may run workers.`
+  )
+
+/**
+ * Runs a command on all stores of a module: those of its export `stores`, and of its classes of partitions and tenants.
+ * It builds neither the module's `layer` nor that of a class, which may run workers and mark empty stores.
+ */
+export const onApplication = Effect.fnUntraced(
+  function* <A, E, R>(file: string, target: Target, use: (opened: Opened) => Effect.Effect<A, E, R>) {
+    const exports = yield* load(file, target)
+    const { classLayers, neededKeys, partitions, tenants, unlistedTenants } = yield* usesOf(exports)
+    const { stores: layers = [] } = exports
+    if (!Array.isArray(layers) || !layers.every(Layer.isLayer))
+      return yield* refuse(`The export \`stores\` of ${file} is not a list of Layers. Nothing was opened.`)
+    if (layers.some((layer) => classLayers.includes(layer)))
+      return yield* refuse(
+        `The export \`stores\` of ${file} has the \`layer\` of a class of partitions or tenants, which may run workers. Nothing was opened. Export only the class.`
+      )
+    // The cast can't be checked, because the types of a module are gone when it runs.
+    const { failures, services } = yield* openStores(layers as unknown as ReadonlyArray<Layer.Layer<never, unknown>>)
+    const stores = new Map([...services.mapUnsafe].filter(([key]) => key.startsWith(storePrefix)))
+    const parts: Opened["parts"] = [
+      ...[...stores].map(([key, store]) => ({
+        kind: "store" as const,
+        name: nameOf(key),
+        store: store as Store.Shape
+      })),
+      ...partitions.map((all) => ({ kind: "partitions" as const, name: all.name, all })),
+      ...tenants
+        .filter(({ directory }) => stores.has(directory.store.key))
+        .map((all) => ({ kind: "tenants" as const, name: all.directory.id, all }))
+    ]
+    // A Layer that has failed does not say which stores it would have provided.
+    if (failures.length === 0) {
+      const lacking = neededKeys.find((key) => !stores.has(key))
+      if (lacking !== undefined) return yield* refuseLack(file, `the store ${JSON.stringify(nameOf(lacking))}`)
+      if (parts.length === 0) return yield* refuseLack(file, "any store")
+      if (!stores.has(Store.key) && ("stores" in exports || "layer" in exports))
+        yield* Console.error("Left out: the default store, if the application has one. `stores` does not provide it.")
+    }
+    for (const name of unlistedTenants)
+      yield* Console.error(`Left out: the tenants ${JSON.stringify(name)}, because no directory lists them.`)
+    return yield* Effect.provideContext(use({ parts, failures }), services)
+  },
+  Effect.scoped,
+  (self, _file, target) => asCommand(target)(self)
+)

@@ -56,9 +56,7 @@ it("backs up and restores all partitions, and refuses files of different backups
       expect((yield* weft("backup", at("monday"), "--json")).printed).toMatch(/"partition":0.*\n.*"partition":1/)
       yield* Effect.provide(Bank.all(note.set("tuesday")), Bank.layer)
       yield* weft("backup", at("tuesday"))
-      // The partitions are saved concurrently, so either file may be named.
-      const { errors } = yield* weft("backup", at("tuesday"))
-      expect(stableText(errors).replace(/\d\.backup/, "N.backup")).toMatchSnapshot()
+      expect(stableText((yield* weft("backup", at("tuesday"))).errors)).toMatchSnapshot()
       expect((yield* weft("restore", at("monday"))).errors).toContain("add --replace")
       expect((yield* weft("restore", at("monday"), "--store", "inproc")).errors).toContain(
         "can't be combined with --store"
@@ -67,16 +65,23 @@ it("backs up and restores all partitions, and refuses files of different backups
       expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "monday"])
       const restoreOne = (...flags: ReadonlyArray<string>) =>
         Effect.promise(() =>
-          runWeft({ WEFT_STORE: `file:${at("1.weft")}` })("restore", at("tuesday/1.backup"), "--replace", ...flags)
+          runWeft({ WEFT_STORE: `file:${at("1.weft")}` })(
+            "restore",
+            at("tuesday/0-Bank/1.backup"),
+            "--replace",
+            ...flags
+          )
         )
       expect((yield* restoreOne()).errors).toContain("--partition 1")
       expect((yield* restoreOne("--partition", "1")).exitCode).toBe(0)
       expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "tuesday"])
       expect((yield* weft("restore", at("tuesday"), "--check")).exitCode).toBe(0)
-      copyFileSync(at("monday/1.backup"), at("tuesday/1.backup"))
+      copyFileSync(at("monday/0-Bank/1.backup"), at("tuesday/0-Bank/1.backup"))
       expect(stableText((yield* weft("restore", at("tuesday"), "--check")).errors)).toMatchSnapshot()
-      rmSync(at("tuesday/1.backup"))
-      expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toContain("backups of 1 partitions")
+      rmSync(at("tuesday/0-Bank/1.backup"))
+      expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toMatch(
+        /Nothing was changed: .*0-Bank.1.backup/
+      )
     })
   ))
 
@@ -94,8 +99,10 @@ it("problems reports a job that is late in an outbox, and a partition that can't
       yield* Effect.provide(leave as Effect.Effect<void, unknown, Store>, Store.layer(backend(0)))
       rmSync(at("1.weft"))
       const { exitCode, printed } = yield* weft("problems")
-      expect(printed).toMatch(new RegExp(`error +partition 0: credits: job "${id}" has waited for .* to partition 1`))
-      expect(printed).toMatch(/error +partition 1: /)
+      expect(printed).toMatch(
+        new RegExp(`error +partition 0 of Bank: credits: job "${id}" has waited for .* to partition 1`)
+      )
+      expect(printed).toMatch(/error +partition 1 of Bank: /)
       expect(exitCode).toBe(3)
       yield* Effect.promise(() => runWeft({ WEFT_STORE: `file:${at("0.weft")}` })("job", "remove", "credits", id))
       expect((yield* weft("problems")).printed).not.toContain(id)

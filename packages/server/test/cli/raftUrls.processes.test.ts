@@ -93,7 +93,7 @@ it("a command refuses to join a cluster whose URL comes from --module", async ()
     import * as Backends from ${source("@weft/backends/Backends")}
     class Shared extends Store.named()("shared") {}
     export class Orgs extends Tenants.Service()("Orgs", { directory: Shared, backend: () => Backends.layer("memory") }) {}
-    export const layer = Shared.layer(Backends.layer("${joining}"))`
+    export const stores = [Shared.layer(Backends.layer("${joining}"))]`
   )
   expect(await weft("backup ~/new --module ~/tenants.mjs")).toMatchObject(noNode)
 })

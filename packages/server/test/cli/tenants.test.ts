@@ -39,9 +39,9 @@ const setUp = Effect.gen(function* () {
   }) {}
   const layer = Shared.layer(backend("shared"))
   // A module in a temporary folder can't import Weft, so it gets its exports from this test.
-  Object.assign(globalThis, { [folder]: { Orgs, layer } })
-  writeFileSync(at("all.mjs"), `export const { Orgs, layer } = globalThis[${JSON.stringify(folder)}]`)
-  writeFileSync(at("class.mjs"), `export const { Orgs } = globalThis[${JSON.stringify(folder)}]`)
+  Object.assign(globalThis, { [folder]: { Orgs, layer, stores: [layer] } })
+  writeFileSync(at("all.mjs"), `export const { Orgs, stores } = globalThis[${JSON.stringify(folder)}]`)
+  writeFileSync(at("class.mjs"), `export const { Orgs, layer } = globalThis[${JSON.stringify(folder)}]`)
   const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => runWeft({})(...args, "--module", at("all.mjs")))
   const script = <A, E>(self: Effect.Effect<A, E, Shared>) => Effect.provide(self, layer)
   const inTenant = <A, E>(name: string, self: Effect.Effect<A, E, Store>) =>
@@ -73,11 +73,13 @@ it("restore keeps a tenant that was created after the backup, and does not reviv
     Effect.gen(function* () {
       const { at, drop, notes, script, Orgs, weft, write } = yield* setUp
       for (const name of ["a/b", "dropped", "left"]) yield* write(name, "monday")
-      expect((yield* weft("backup", at("monday"), "--json")).printed).toContain('0-a_b.backup","tenant":"a/b"')
+      expect((yield* weft("backup", at("monday"), "--json")).printed).toContain(
+        '0-a_b.backup","store":"Tenants","tenant":"a/b"'
+      )
       for (const name of ["a/b", "new"]) yield* write(name, "tuesday")
       yield* script(Effect.forEach(["dropped", "left"], Orgs.remove))
       drop("dropped")
-      expect((yield* weft("restore", at("monday"))).errors).toMatch(/directory .* not empty.* add --replace/)
+      expect((yield* weft("restore", at("monday"))).errors).toMatch(/store "shared": .* not empty.* add --replace/)
       const { errors, exitCode } = yield* weft("restore", at("monday"), "--replace")
       expect([exitCode, errors.match(/"\w+"(?= was removed after the backup)/g)]).toEqual([0, ['"dropped"', '"left"']])
       expect(yield* notes).toEqual(["a/b: monday", "new: tuesday"])
@@ -87,7 +89,7 @@ it("restore keeps a tenant that was created after the backup, and does not reviv
       const again = yield* weft("restore", at("monday"), "--replace")
       expect(again.errors).toMatch(/"left" was removed[^]*Remove those again/)
       expect(yield* notes).toEqual(["a/b: monday", "dropped: monday"])
-      expect((yield* weft("problems")).printed).toMatch(/^warning +tenant "left": .*`remove` again/m)
+      expect((yield* weft("problems")).printed).toMatch(/^warning +tenant "left" of Tenants: .*`remove` again/m)
     })
   ))
 
@@ -109,7 +111,7 @@ it("restore refuses another tenant's store, keeps a tenant created meanwhile, an
       expect(yield* notes).toEqual(["acme: monday", "globex: tuesday", "late: tuesday"])
       // A restore that is killed while it replaces the directory leaves this marker.
       yield* script(Operation.make(Shared, "kill", (tx) => tx.set(restoreMarker, fromCounter(1))))
-      expect((yield* weft("problems")).errors).toContain("is being restored")
+      expect((yield* weft("problems")).printed).toContain("is being restored")
       expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
       expect(yield* notes).toEqual(["acme: monday"])
     })
@@ -129,19 +131,19 @@ it("restore into new stores adds a wake-up job for each tenant, and refuses an i
       expect(errors).toMatch(/not complete[^]*"acme": .* does not exist/)
       // That command would make a store without a marker.
       expect(errors).not.toContain("set --create")
-      expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toContain("no readable tenants.json")
+      expect((yield* weft("restore", at("tuesday"), "--replace")).errors).toContain("no readable application.json")
       drop("shared")
       expect((yield* weft("restore", at("monday"), "--check")).exitCode).toBe(0)
       expect(existsSync(at("data/shared.weft"))).toBe(false)
       // Globex's store is not empty, so the restore must fail before it writes to Acme's store.
-      expect((yield* weft("restore", at("monday"))).errors).toMatch(/"globex" .* not empty.* add --replace/)
+      expect((yield* weft("restore", at("monday"))).errors).toMatch(/"globex": .* not empty.* add --replace/)
       drop("globex")
       expect((yield* weft("restore", at("monday"))).exitCode).toBe(0)
       expect(yield* notes).toEqual(["acme: monday", "globex: monday"])
       const wakeUps = runWeft({ WEFT_STORE: `file:${at("data/shared.weft")}` })
       const { printed } = yield* Effect.promise(() => wakeUps("job", "list", "weft.tenants.Tenants/wakeUps"))
       expect(printed).toMatch(/waiting +2/)
-      copyFileSync(at("tuesday/1-globex.backup"), at("monday/1-globex.backup"))
+      copyFileSync(at("tuesday/1-Tenants/1-globex.backup"), at("monday/1-Tenants/1-globex.backup"))
       expect(stableText((yield* weft("restore", at("monday"), "--replace")).errors)).toMatchSnapshot()
     })
   ))
@@ -160,10 +162,10 @@ it("problems lists failing tenants, and reports no missing worker for a closed t
       const { exitCode, printed } = yield* weft("problems")
       expect(exitCode).toBe(3)
       expect(printed.trim().split("\n")).toEqual([
-        expect.stringMatching(/^error +tenant "forgotten": mails: .*Check that a worker is running/),
-        expect.stringMatching(/^error +tenant "lost": /),
+        expect.stringMatching(/^error +tenant "forgotten" of Tenants: mails: .*Check that a worker is running/),
+        expect.stringMatching(/^error +tenant "lost" of Tenants: /),
         expect.stringMatching(
-          /^warning +tenant "woken": mails: .* late · The tenant is closed, and its wake-up is due$/
+          /^warning +tenant "woken" of Tenants: mails: .* late · The tenant is closed, and its wake-up is due$/
         )
       ])
       // While the tenant is open, its late job does count as a missing worker.
@@ -171,8 +173,8 @@ it("problems lists failing tenants, and reports no missing worker for a closed t
       const whileOpen = yield* script(
         weft("problems").pipe(Effect.provide(Layer.provide(Idle.get("woken"), Idle.layer)))
       )
-      expect(whileOpen.printed).toMatch(/error +tenant "woken": mails/)
-      const withoutLayer = yield* Effect.promise(() => runWeft({})("problems", "--module", at("class.mjs")))
-      expect(withoutLayer.errors).toContain("Export its Layer as `layer`")
+      expect(whileOpen.printed).toMatch(/error +tenant "woken" of Tenants: mails/)
+      const withOnlyLayer = yield* Effect.promise(() => runWeft({})("problems", "--module", at("class.mjs")))
+      expect(withOnlyLayer.errors).toMatch(/the store "shared".* Export `stores`/)
     })
   ))

@@ -1,4 +1,4 @@
-/** The steps of a backup and of a restore. `Backup.ts` runs them on one store, and `partitions/WholeSet.ts` on many. */
+/** The steps of a backup and of a restore. `Backup.ts` runs them on one store, `WholeSet.ts` and `application/` on many. */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { corrupt, unavailable } from "../../backend/errors.ts"
@@ -90,21 +90,28 @@ export const prepareRestore = Effect.fnUntraced(function* <E, R, Id>(
       onProgress({ phase: "verify", bytes: frame.endBytes })
     )
   )
-  const fill = Effect.gen(function* () {
-    yield* onProgress({ phase: "clear", bytes: 0 })
-    yield* steps.clear
-    const written = yield* readFrames(backup, (frame) =>
-      Effect.andThen(steps.write(recordsOf(frame)), onProgress({ phase: "write", bytes: frame.endBytes }))
-    )
-    if (written.checksum !== summary.checksum) return yield* backupHasChanged()
-    yield* steps.cleanUp
-  })
   return {
     summary,
     close: provideStore(steps.begin(summary, replace)),
-    fill: provideStore(fill),
+    fill: provideStore(fillFrom(steps, backup, summary, onProgress)),
     open: provideStore(steps.finish)
   }
+})
+
+/** Replaces the contents of a closed store. Fails if the backup is no longer the one that `summary` describes. */
+export const fillFrom = Effect.fnUntraced(function* <E, R>(
+  steps: Restorer,
+  backup: Stream.Stream<Uint8Array, E, R>,
+  summary: Summary,
+  onProgress: OnProgress = () => Effect.void
+) {
+  yield* onProgress({ phase: "clear", bytes: 0 })
+  yield* steps.clear
+  const written = yield* readFrames(backup, (frame) =>
+    Effect.andThen(steps.write(recordsOf(frame)), onProgress({ phase: "write", bytes: frame.endBytes }))
+  )
+  if (written.checksum !== summary.checksum) return yield* backupHasChanged()
+  yield* steps.cleanUp
 })
 
 /** Runs a whole restore. That ends all sessions, so its transactions must not check the locks that the caller may hold. */

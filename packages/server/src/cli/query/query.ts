@@ -15,7 +15,7 @@ import { Store } from "@weft/domain"
 import { ReadCacheBytes } from "@weft/domain/internal/client"
 import { checkAddress, onStore, refuse, showStoreError, target } from "../common.ts"
 import { optional, reveal, toggle } from "../flags.ts"
-import { module, onModule } from "../manyStores.ts"
+import { onPartitions } from "../manyStores.ts"
 import { type Catalog, readCatalog } from "./catalog.ts"
 import { copy, save } from "./copy.ts"
 import { attempt, type Database, defaultMegabytes, open } from "./duckdb.ts"
@@ -92,7 +92,10 @@ export const query = Command.make(
       Flag.withMetavar(Flag.Int("memory"), "MB"),
       `DuckDB's memory limit, beyond which it spills to disk. Default: ${defaultMegabytes}, and more for large values`
     ),
-    module,
+    module: optional(
+      Flag.String("module"),
+      "A module that exports a class of Partitions.Service. The query then covers all its partitions, instead of --store"
+    ),
     reveal
   },
   Effect.fnUntraced(
@@ -125,7 +128,9 @@ export const query = Command.make(
             options,
             Store.use((store) => copyFrom([store]))
           )
-        return yield* onModule(module.value, options, (all) => Effect.scoped(Effect.flatMap(all.openAll(), copyFrom)))
+        return yield* onPartitions(module.value, options, (all) =>
+          Effect.scoped(Effect.flatMap(all.openAll(), copyFrom))
+        )
       }).pipe(Effect.provideService(ReadCacheBytes, cacheBytes))
       if (file !== undefined) yield* Effect.andThen(save(database!, tables, file.partial, file.isFolder), file.complete)
       yield* Option.isSome(sql) ? printResult(format, database!, sql.value, tables) : printTables(format, tables)

@@ -15,7 +15,8 @@ import { kinds } from "../../collections/kinds.ts"
 
 const invalid = (why: string, advice: string) => invalidInput(`${why}. The server was not started. ${advice}`)
 
-const memberOf = (handle: unknown) => kinds.map((kind) => kind.memberOf(handle)).find(Predicate.isNotUndefined)
+/** Describes a collection, lock, tuple space or function. `undefined` for anything else. */
+export const memberOf = (handle: unknown) => kinds.map((kind) => kind.memberOf(handle)).find(Predicate.isNotUndefined)
 
 /** Returns the key of the store of a member: an offered collection, lock, tuple space or function. */
 export const storeKeyOf = (handle: unknown): string => (memberOf(handle)!.store ?? Store).key

@@ -1,0 +1,106 @@
+/** One store in the restore of an application. A partition or a tenant is open only during each step. */
+import * as Effect from "effect/Effect"
+import type * as FileSystem from "effect/FileSystem"
+import type { PlatformError } from "effect/PlatformError"
+import * as Backup from "../admin/backup/Backup.ts"
+import { Restorer } from "../admin/backup/Restorer.ts"
+import { fillFrom, prepareRestore } from "../admin/backup/steps.ts"
+import { hasCode, invalidInput, unavailable } from "../backend/errors.ts"
+import { findStore } from "../backend/identity/identityCells.ts"
+import { StoreError } from "../backend/StoreError.ts"
+import type { Version } from "../core/commits/Version.ts"
+import { identityOf } from "../core/StoreIdentity.ts"
+import type { StoreShape } from "../stm/engine/StoreKey.ts"
+import { Store } from "../stm/store/Store.ts"
+import type { TrackProgress } from "./Part.ts"
+import type { SavedFile } from "./manifest.ts"
+
+export type Step<A = void> = Effect.Effect<A, StoreError | PlatformError, FileSystem.FileSystem>
+
+/** Opens the store while `use` runs. It skips `use` for a tenant that was removed. */
+export type WithStore = (use: (store: StoreShape) => Step) => Step
+
+export interface Options {
+  readonly folder: string
+  readonly replace: boolean
+  readonly trackProgress?: TrackProgress | undefined
+}
+
+export class Target {
+  /** Names the store in a message. */
+  readonly label: string
+  readonly saved: SavedFile
+  /** The name of the store's location, once `check` has found it. */
+  location: string | undefined
+  private readonly withStore: WithStore
+  private readonly options: Options
+  private markerVersion: Version = 0
+
+  constructor(label: string, saved: SavedFile, withStore: WithStore, options: Options) {
+    this.label = label
+    this.saved = saved
+    this.withStore = withStore
+    this.options = options
+  }
+
+  /** Runs an effect on the store, and adds the store's name to its error. */
+  use(
+    run: (store: StoreShape) => Effect.Effect<void, StoreError | PlatformError, Store | FileSystem.FileSystem>
+  ): Step {
+    return Effect.mapError(
+      this.withStore((store) => Effect.provideService(run(store), Store, store)),
+      (cause) => {
+        if (!StoreError.is(cause)) return cause
+        return hasCode(cause, "NotEmpty")
+          ? invalidInput(`Can't restore ${this.label}: ${notEmpty}`)
+          : unavailable(`Can't restore ${this.label}: ${cause.reason.message}`, { cause })
+      }
+    )
+  }
+
+  /**
+   * Fails unless the store may be restored, and changes nothing. `byIdentity` has the stores that the backup was taken
+   * from. Any other identity is fine, such as that of a staging system.
+   */
+  check(byIdentity: ReadonlyMap<string, Target>): Step {
+    return this.use(({ engine }) =>
+      Effect.gen({ self: this }, function* () {
+        const found = yield* findStore(engine.backend)
+        const other = identityOf(found) === this.saved.identity ? undefined : byIdentity.get(identityOf(found))
+        if (other !== undefined)
+          return yield* invalidInput(
+            `Its URL leads to ${other.label} of the backup. Nothing was changed. Check the URLs`
+          )
+        yield* prepareRestore(this.bytes, Store, this.options.replace, this.options.trackProgress?.())
+        this.location = found.location.name
+      })
+    )
+  }
+
+  get close(): Step {
+    return this.step((restorer) => restorer.begin(this.saved, this.options.replace))
+  }
+
+  get fill(): Step {
+    return this.step((restorer) => fillFrom(restorer, this.bytes, this.saved, this.options.trackProgress?.()))
+  }
+
+  get open(): Step {
+    return this.step((restorer) => restorer.finish)
+  }
+
+  private get bytes() {
+    return Backup.fromFile(`${this.options.folder}/${this.saved.file}`)
+  }
+
+  /** Keeps only the marker's version between two steps, because an engine would keep the memory of its closed store. */
+  private step(run: (restorer: Restorer) => Effect.Effect<void, StoreError | PlatformError, any>): Step {
+    return this.use(({ engine }) => {
+      const restorer = new Restorer(Store, engine)
+      restorer.markerVersion = this.markerVersion
+      return Effect.map(run(restorer), () => void (this.markerVersion = restorer.markerVersion))
+    })
+  }
+}
+
+const notEmpty = "It is not empty. Nothing was changed. To replace the contents of all stores, add --replace"

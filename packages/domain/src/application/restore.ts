@@ -1,0 +1,130 @@
+/**
+ * Restores all stores of an application from a folder (`manifest.ts`). Each step ends in all its stores before the next
+ * begins:
+ *
+ * 1. It checks all stores.
+ * 2. It closes all stores except the directories of tenants, and then fills them.
+ * 3. It does the same with the directories. They come last, because a restore that is killed from here until step 5 has
+ *    ended forgets the tenants that were created or removed after the backup.
+ * 4. It opens all stores except the tenants.
+ * 5. It lists the tenants in their directories.
+ * 6. It opens the tenants, whose jobs may write to the other stores, and wakes them.
+ *
+ * So no store opens before all have their data. Otherwise a worker of a restored store could do its work in a store
+ * that is still to be replaced, or a relay could go between an old partition and a restored one.
+ */
+import * as Effect from "effect/Effect"
+import { asRestore, whileClosed } from "../admin/backup/steps.ts"
+import { invalidInput } from "../backend/errors.ts"
+import type { StoreError } from "../backend/StoreError.ts"
+import { TenantRestore } from "../tenants/TenantRestore.ts"
+import { findAliases } from "./aliases.ts"
+import { inParallel, labelOf, type Part, type TrackProgress } from "./Part.ts"
+import type { SavedFile, SavedPart, Verified } from "./manifest.ts"
+import { type Options as TargetOptions, Target, type WithStore } from "./Target.ts"
+
+interface Options {
+  readonly replace: boolean
+  /** Runs before the first change. */
+  readonly onBegin: Effect.Effect<void>
+  readonly trackProgress?: TrackProgress | undefined
+}
+
+/** Once some stores have opened, they count as not empty. */
+export const halfRestored = "some or all stores are closed. Run it again with --replace"
+
+/** Fails unless the backup has exactly the parts of the application. */
+const checkParts = <D>(parts: ReadonlyArray<Part<D>>, saved: Verified["parts"]): Effect.Effect<void, StoreError> => {
+  const describe = (part: Pick<Part, "kind" | "name">, count?: number) =>
+    part.kind === "partitions" ? `${labelOf(part)} with a count of ${count}` : labelOf(part)
+  const wanted = parts.map((part) => describe(part, part.kind === "partitions" ? part.all.count : undefined))
+  const given = saved.map((part) => describe(part, part.files.length))
+  const differences = [
+    ...wanted.filter((each) => !given.includes(each)).map((each) => `The backup lacks ${each}.`),
+    ...given.filter((each) => !wanted.includes(each)).map((each) => `The module lacks ${each}.`)
+  ]
+  return differences.length === 0
+    ? Effect.void
+    : invalidInput(`${differences.join(" ")} Nothing was changed. Use a module with exactly the stores of the backup`)
+}
+
+/** Returns the targets of a part, and for tenants also what their directory needs. */
+const planOf = Effect.fnUntraced(function* <D>(part: Part<D>, saved: SavedPart, options: TargetOptions) {
+  if (part.kind === "store") {
+    const targets = saved.files.map((file) => new Target(labelOf(part), file, (use) => use(part.store), options))
+    return { part, saved, targets, tenants: undefined }
+  }
+  if (part.kind === "partitions") {
+    const targets = saved.files.map((file, index) => {
+      const withStore: WithStore = (use) => Effect.scoped(Effect.flatMap(part.all.openUnchecked(index), use))
+      return new Target(`partition ${index} of ${JSON.stringify(part.name)}`, file, withStore, options)
+    })
+    return { part, saved, targets, tenants: undefined }
+  }
+  const tenants = yield* TenantRestore.make(part.all, saved.entries ?? [])
+  const targets = saved.files.map((file) => {
+    const withStore: WithStore = (use) => tenants.withStore(file.tenant!, use)
+    return new Target(`the tenant ${JSON.stringify(file.tenant)}`, file, withStore, options)
+  })
+  return { part, saved, targets, tenants }
+})
+
+const run = (step: "close" | "fill" | "open", targets: ReadonlyArray<Target>) =>
+  Effect.forEach(targets, (target) => target[step], inParallel)
+
+/**
+ * Restores the parts, which are in the order of `backUp`. Returns the parts of the backup without the tenants that stay
+ * removed, the names of these tenants, and whether a directory was empty, so that it knew of no removals.
+ */
+export const restore = Effect.fnUntraced(function* <D>(
+  parts: ReadonlyArray<Part<D>>,
+  backup: Verified,
+  { onBegin, replace, trackProgress }: Options
+) {
+  yield* checkParts(parts, backup.parts)
+  const plans = yield* Effect.forEach(parts, (part) => {
+    const saved = backup.parts.find((each) => labelOf(each) === labelOf(part))!
+    return planOf(part, saved, { folder: backup.folder, replace, trackProgress })
+  })
+  const all = plans.flatMap(({ targets }) => targets)
+  const byIdentity = new Map(all.map((target) => [target.saved.identity, target]))
+  for (const { targets } of plans) yield* Effect.forEach(targets, (target) => target.check(byIdentity), inParallel)
+  // Partitions follow the single stores. So a store that is also a partition gets the file that matches the others.
+  const aliases = yield* findAliases(all)
+  const targetsOf = (test: (part: Part<D>) => boolean) => [
+    ...new Set(
+      plans.flatMap(({ part, targets }) => (test(part) ? targets : [])).map((each) => aliases.get(each) ?? each)
+    )
+  ]
+  const classes = plans.flatMap(({ tenants }) => tenants ?? [])
+  const shared = yield* Effect.forEach(classes, ({ directory }) => directory.store)
+  const directories = targetsOf((part) => part.kind === "store" && shared.includes(part.store))
+  const others = targetsOf(() => true).filter((target) => !directories.includes(target))
+  yield* onBegin
+  const steps = Effect.gen(function* () {
+    yield* run("close", others)
+    yield* run("fill", others)
+    for (const tenants of classes) yield* tenants.readDirectory
+    yield* run("close", directories)
+    yield* run("fill", directories)
+    yield* run(
+      "open",
+      targetsOf(({ kind }) => kind !== "tenants")
+    )
+    for (const tenants of classes) yield* tenants.list
+    yield* run(
+      "open",
+      targetsOf(({ kind }) => kind === "tenants")
+    )
+    for (const tenants of classes) yield* tenants.wake
+  })
+  yield* whileClosed(steps, halfRestored)
+  return {
+    parts: plans.map(({ saved, tenants }) => ({
+      ...saved,
+      files: saved.files.filter(({ tenant }) => tenants?.removed.has(tenant!) !== true)
+    })),
+    removed: classes.flatMap(({ removed }) => [...removed]),
+    hadEmptyDirectory: classes.some(({ wasEmpty }) => wasEmpty)
+  }
+}, asRestore)
