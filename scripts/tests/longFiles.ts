@@ -119,6 +119,7 @@ const takingLong = [
   "packages/tuplespace/test/StoreTupleSpace.test.ts",
   "packages/tuplespace/test/schemaKinds.test.ts",
   "packages/tuplespace/test/transactions.test.ts",
+  "test/backup/applicationSteps.test.ts",
   "test/compose/asynchronousSchemas.test.ts",
   "test/compose/everywhere.test.ts",
   "test/compose/schemaContext.test.ts",

@@ -78,7 +78,10 @@ export class Target {
   }
 
   get close(): Step {
-    return this.step((restorer) => restorer.begin(this.saved, this.options.replace))
+    // The read shows the new epoch to this engine, which then records that the replaced commits are lost.
+    return this.step((restorer, { engine }) =>
+      Effect.tap(restorer.begin(this.saved, this.options.replace), findStore(engine.backend))
+    )
   }
 
   get fill(): Step {
@@ -94,11 +97,13 @@ export class Target {
   }
 
   /** Keeps only the marker's version between two steps, because an engine would keep the memory of its closed store. */
-  private step(run: (restorer: Restorer) => Effect.Effect<void, StoreError | PlatformError, any>): Step {
-    return this.use(({ engine }) => {
-      const restorer = new Restorer(Store, engine)
+  private step(
+    run: (restorer: Restorer, store: StoreShape) => Effect.Effect<void, StoreError | PlatformError, any>
+  ): Step {
+    return this.use((store) => {
+      const restorer = new Restorer(Store, store.engine)
       restorer.markerVersion = this.markerVersion
-      return Effect.map(run(restorer), () => void (this.markerVersion = restorer.markerVersion))
+      return Effect.map(run(restorer, store), () => void (this.markerVersion = restorer.markerVersion))
     })
   }
 }

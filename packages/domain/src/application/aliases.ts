@@ -34,8 +34,8 @@ export const findAliases = Effect.fnUntraced(function* (targets: ReadonlyArray<T
   for (const [claim, target] of claims) {
     const findOwner = Operation.make(Store, "restore.claim", (tx) => {
       const value = tx.get(claimKey)
-      const owner = value && claims.get(jsonOf(value) as string)
-      if (owner === undefined) tx.set(claimKey, jsonValue(claim))
+      const owner = value && claims.get((jsonOf(value) as { readonly claim: string }).claim)
+      if (owner === undefined) tx.set(claimKey, jsonValue({ claim }))
       return owner
     })
     yield* target.use(() => Effect.map(findOwner, (owner) => void (owner && aliases.set(target, owner))))

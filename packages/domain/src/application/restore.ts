@@ -99,7 +99,9 @@ export const restore = Effect.fnUntraced(function* <D>(
   const classes = plans.flatMap(({ tenants }) => tenants ?? [])
   const shared = yield* Effect.forEach(classes, ({ directory }) => directory.store)
   const directories = targetsOf((part) => part.kind === "store" && shared.includes(part.store))
-  const others = targetsOf(() => true).filter((target) => !directories.includes(target))
+  const nonTenants = targetsOf(({ kind }) => kind !== "tenants")
+  const tenantStores = targetsOf(({ kind }) => kind === "tenants").filter((each) => !nonTenants.includes(each))
+  const others = [...nonTenants, ...tenantStores].filter((target) => !directories.includes(target))
   yield* onBegin
   const steps = Effect.gen(function* () {
     yield* run("close", others)
@@ -107,15 +109,9 @@ export const restore = Effect.fnUntraced(function* <D>(
     for (const tenants of classes) yield* tenants.readDirectory
     yield* run("close", directories)
     yield* run("fill", directories)
-    yield* run(
-      "open",
-      targetsOf(({ kind }) => kind !== "tenants")
-    )
+    yield* run("open", nonTenants)
     for (const tenants of classes) yield* tenants.list
-    yield* run(
-      "open",
-      targetsOf(({ kind }) => kind === "tenants")
-    )
+    yield* run("open", tenantStores)
     for (const tenants of classes) yield* tenants.wake
   })
   yield* whileClosed(steps, halfRestored)
