@@ -1,5 +1,5 @@
 /**
- * All stores of an application, for the commands with `--module`. They are grouped into *parts*: a default or named
+ * All stores of an application, for the commands with `--module`. Each `Part` is a default or named
  * store, the partitions of one class, or the tenants of one class.
  */
 import type * as Effect from "effect/Effect"

@@ -20,7 +20,7 @@ import type { StoreError } from "../backend/StoreError.ts"
 import { TenantRestore } from "../tenants/TenantRestore.ts"
 import { findAliases } from "./aliases.ts"
 import { inParallel, labelOf, type Part, type TrackProgress } from "./Part.ts"
-import type { SavedFile, SavedPart, Verified } from "./manifest.ts"
+import type { SavedPart, Verified } from "./manifest.ts"
 import { type Options as TargetOptions, Target, type WithStore } from "./Target.ts"
 
 interface Options {

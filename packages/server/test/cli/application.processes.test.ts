@@ -52,7 +52,15 @@ const setUp = Effect.gen(function* () {
   const inStore = (name: string) => Effect.provide(Store.layer(backend(name)))
   const write = (day: string) => Effect.forEach(names, (name) => inStore(name)(note.set(`${name} ${day}`)))
   return {
-    ...{ all, at, backend, fileOf, inStore, urls, weft, weftWith, write },
+    all,
+    at,
+    backend,
+    fileOf,
+    inStore,
+    urls,
+    weft,
+    weftWith,
+    write,
     /** Creates all stores, and backs them up into `monday`. */
     backUp: Effect.gen(function* () {
       yield* Effect.provide(Effect.all([Orgs.create("acme"), Teams.create("team")]), [stores[2], Bank.layer])
@@ -173,13 +181,10 @@ test("a backup copies the other stores if some are down or corrupt, and writes n
   const { at, backUp, weft } = tools
   yield* backUp
   for (const name of ["queues", "bank1"]) fs.rmSync(at(`${name}.weft`))
-  // The header's count of free pages is wrong, which ordinary reads don't notice. The header must not be in the WAL.
+  // SQLite's check of the file finds this row, but no read of the store does.
   const database = new DatabaseSync(at("acme.weft"))
-  database.exec("PRAGMA wal_checkpoint(TRUNCATE)")
+  database.exec("CREATE TABLE bad (a CHECK (a > 0)); PRAGMA ignore_check_constraints = ON; INSERT INTO bad VALUES (0)")
   database.close()
-  const bytes = fs.readFileSync(at("acme.weft"))
-  bytes.writeUInt32BE(bytes.readUInt32BE(36) + 1, 36)
-  fs.writeFileSync(at("acme.weft"), bytes)
   expect(yield* weft("backup", at("tuesday"))).toMatchObject(
     failure(/not complete[^]*stores\[0\]: .*queues.weft[^]*partitions "Bank": [^]*tenant "acme": .*is corrupt/)
   )
@@ -195,7 +200,7 @@ test("problems reports a dead job in a named store, and a store that is down", f
   const { all, at, backUp, weft } = tools
   yield* backUp
   expect(yield* weft("problems")).toMatchObject({ errors: "Nothing is wrong.\n", exitCode: 0 })
-  const die = Effect.exit(mails.process(() => Effect.fail(new Error("no mail server"))))
+  const die = Effect.exit(mails.process(() => Effect.fail("no mail server")))
   yield* Effect.provide(Effect.andThen(mails.add("ada", { maxAttempts: 1 }), die), all.stores[0])
   expect(yield* weft("problems")).toMatchObject({
     exitCode: 3,
