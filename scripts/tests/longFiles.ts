@@ -91,7 +91,6 @@ const takingLong = [
   "packages/server/test/auth/safety.test.ts",
   "packages/server/test/auth/security.test.ts",
   "packages/server/test/auth/withAuditLog.test.ts",
-  "packages/server/test/cli/partitions.test.ts",
   "packages/server/test/cli/query.test.ts",
   "packages/server/test/cli/queryGuards.test.ts",
   "packages/server/test/cli/rollbacks.test.ts",

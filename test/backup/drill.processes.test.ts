@@ -36,6 +36,8 @@ const consequences = [
 class Customers {
   /** The acknowledged calls that the restored stores must have. */
   private readonly required: Array<readonly [Call, number]> = []
+  /** The calls that were made after the backup, which the restore must undo. */
+  private undone: ReadonlyArray<readonly [Call, number]> = []
   /** The replies that were billed during the backup. A tenant is copied after the shared store, so these may be lost. */
   private readonly mayBeUnbilled = new Set<number>()
   /** Until this opens, every third piece of work stays in flight. */
@@ -86,6 +88,7 @@ class Customers {
       this.isBackingUp = true
       yield* this.underLoad(weft(site, "backup", folder))
       this.isBackingUp = false
+      this.undone = yield* this.round
       yield* this.backedUp.open
     })
   }
@@ -107,6 +110,7 @@ class Customers {
     const total = (yield* Shop.Bank.all(Shop.balances.values())).flat().reduce((sum, each) => sum + each, 0)
     return [
       ...this.required.flatMap(([call, id]) => lacking(`the acknowledged ${call}`, [id], idsOf(call))),
+      ...this.undone.filter(([call, id]) => idsOf(call).includes(id)).map((each) => `${each.join(" ")} was not undone`),
       ...counts
         .filter(([, count]) => count !== 1)
         .map(([key, count]) => `${key.join(" ")} has happened ${count} times`),

@@ -15,14 +15,16 @@ import { make, type Options } from "../../../FileBackend.ts"
 
 /**
  * Checks SQLite's structure, every cell and every log row. The store may be in use. Returns what it has found.
+ * `isSmall` blocks this thread instead of starting another one, which takes longer than the check of a small file.
  *
  * - Errors: `InvalidInput` if there is no store at `path`. Otherwise as `FileBackend.layer`.
  * - Cost: reads the whole file once.
  */
 export const integrity = (
-  options: Pick<Options, "path" | "journal">
+  options: Pick<Options, "path" | "journal">,
+  isSmall = false
 ): Effect.Effect<Integrity, StoreError.StoreError> =>
-  Maintainer.runTask({ _tag: "integrity", path: options.path, journal: options.journal ?? "wal" })
+  Maintainer.runTask({ _tag: "integrity", path: options.path, journal: options.journal ?? "wal" }, isSmall)
 
 /**
  * Copies all that can still be read of a corrupt store to a new file store, for those who have no backup. `corruptions`

@@ -16,15 +16,15 @@ import { corruptedSuffix, newTempSuffix } from "./unfinishedCopies.ts"
 
 /**
  * Runs a task in its own thread. Interruption ends the thread. Only if the process dies may an unfinished copy be left.
- * The next copy to the same file removes it.
+ * The next copy to the same file removes it. With `isShort`, it runs in this thread.
  */
-export const runTask = (task: Task): Effect.Effect<Integrity, StoreError.StoreError> =>
+export const runTask = (task: Task, isShort = false): Effect.Effect<Integrity, StoreError.StoreError> =>
   Effect.callback<Integrity, StoreError.StoreError>((resume) => {
     const input: Order = { task, tempSuffix: newTempSuffix() }
     const finish = (outcome: Outcome) =>
       resume(outcome._tag === "Done" ? Effect.succeed(outcome.integrity) : Effect.fail(rebuildError(outcome.reason)))
-    // This bundle lacks the code of the thread, so the task runs here.
-    if (workerCode === undefined) return finish(outcomeOf(input))
+    // A bundle may lack the code of the thread.
+    if (isShort || workerCode === undefined) return finish(outcomeOf(input))
     const options = { eval: typeof workerCode === "string", workerData: input, name: `weft-file-${task._tag}` }
     const worker = new Worker(workerCode, options)
     const { threadId } = worker
