@@ -25,13 +25,14 @@ const setUp = Effect.map(directory, (folder) => {
   const backend = (name: string | number) => FileBackend.layer({ path: join(folder, `${name}.weft`) })
   let backups = 0
   const weft = (...args: ReadonlyArray<string>) => Effect.promise(() => runWeft({ WEFT_TOKEN: token })(...args))
-  /** Returns what both commands leave out, and checks that they say the same in words and in JSON. */
+  /** Returns what the commands leave out, and checks that they all say the same. */
   const leftOut = Effect.fnUntraced(function* (store: string) {
     const backup = yield* weft("backup", join(folder, `${backups++}.backup`), "--store", store, "--json")
     const { leftOut = [] } = JSON.parse(backup.printed)
     const problems = yield* weft("problems", "--store", store, "--json")
     expect(problems.printed).toBe("")
-    for (const { errors, exitCode } of [backup, problems, yield* weft("problems", "--store", store)])
+    const exported = yield* weft("export", "--store", store, "--output", join(folder, "export.ndjson"))
+    for (const { errors, exitCode } of [backup, problems, exported])
       expect([exitCode, /Left out: (.*)\. To .* --module/.exec(errors)?.[1] ?? ""]).toEqual([0, leftOut.join(", ")])
     return leftOut
   })

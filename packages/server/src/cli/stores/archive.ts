@@ -22,6 +22,7 @@ import { hasCode } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { onStore, refuse, target, warnOfOldPermissions } from "../common.ts"
 import { toggle } from "../flags.ts"
+import { sayLeftOut } from "../leftOut.ts"
 import { escaped, printRows } from "../output.ts"
 import { progress } from "../progress.ts"
 import { writeStdout } from "../stdout.ts"
@@ -175,7 +176,8 @@ export const exported = Command.make(
       Effect.catchDefect((defect) => refuse(incomplete(`: ${String(defect)}`))),
       Effect.onInterrupt(() => Console.error(incomplete(", because it was interrupted")))
     )
-    const leftOut = yield* onStore(options, Effect.tap(names.length > 0 ? Effect.succeed([]) : notExported, write))
+    const findLeftOut = Effect.tap(notExported, sayLeftOut("To copy all stores, use weft backup --module."))
+    const leftOut = yield* onStore(options, Effect.tap(names.length > 0 ? Effect.succeed([]) : findLeftOut, write))
     if (!json)
       return yield* Effect.forEach(leftOut, (each) => Console.error(describeNotExported(each)), { discard: true })
     // Without --output, stdout has the export.
