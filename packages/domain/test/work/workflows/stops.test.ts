@@ -3,7 +3,7 @@
  * they stop concurrently, and their handlers get one grace period to finish.
  */
 import { assert } from "@effect/vitest"
-import { Duration, Effect, Fiber, Layer, Schema } from "effect"
+import { Duration, Effect, Fiber, Layer, Logger, Schema } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { DurableQueue } from "effect/workflow"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
@@ -47,8 +47,15 @@ for (const seconds of [8, 60])
       ...names.map((name, i) => DurableQueue.worker(durableQueue(name), () => work, { concurrency: i + 1 }))
     )
     const workers = [...jobs.map((queue) => queue.worker(() => work)), Layer.launch(layers)]
+    const cutOff: Array<string> = []
+    const logger = Logger.make(({ message }) =>
+      cutOff.push(...(/"(.*?)": .* had not ended/.exec(String(message))?.slice(1) ?? []))
+    )
     const start = Effect.forkChild(
-      Effect.provide(Effect.all(workers, { concurrency: "unbounded" }), Layer.fresh(services))
+      Effect.provide(
+        Effect.all(workers, { concurrency: "unbounded" }),
+        Layer.provideMerge(Layer.fresh(services), Logger.layer([logger]))
+      )
     )
     const call = Effect.provideContext(yield* Layer.build(services))
     for (const key of keys) {
@@ -62,6 +69,7 @@ for (const seconds of [8, 60])
     assert.closeTo(yield* millisToStop(first), Math.min(seconds - 3, 10) * 1_000, 500)
     assert.deepStrictEqual([log.length, yield* ended.get], [running, seconds < 10 ? running : 0])
     const queues = [...jobs, ...names.map(itemsOf), ...names.map((name) => executions.queue(name))]
+    assert.sameMembers([...new Set(cutOff)], seconds < 10 ? [] : queues.map(({ name }) => name))
     for (const queue of queues) {
       const { active, dead } = yield* queue.counts
       const left = [...(yield* queue.list("waiting")), ...(yield* queue.list("delayed"))]
