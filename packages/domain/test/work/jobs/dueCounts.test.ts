@@ -1,4 +1,5 @@
 /** What it costs that due jobs count as waiting, and when a wait for a count ends. `countLaws.ts` has the counts. */
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
@@ -39,6 +40,24 @@ for (const [what, counts] of [
     yield* Effect.andThen(run(counts), Effect.sleep(minute))
     const read = Effect.map(run(counts), (found) => expect(found).toMatchObject({ waiting: 1, delayed: 1 }))
     expect(yield* world.callsIn(read)).toEqual({ reads: 1, commits: 0 })
+  })
+
+  test(`a wait for the counts of ${what} ends when a job is due within the same second`, function* (world) {
+    yield* Effect.sleep(second - ((yield* Clock.currentTimeMillis) % second))
+    const add = Effect.andThen(mails.add("", { group: "a", delay: 400 }), Tx.transact(check))
+    const millis = yield* world.millisUntil(
+      "woken",
+      Effect.timeout(Effect.andThen(add, world.note("woken")), minute).pipe(Effect.orDie)
+    )
+    expect(Math.floor(millis / 100)).toBe(4)
+  })
+
+  test(`a busy writer reads the counts of ${what} from its cache`, function* (world) {
+    yield* world.run(mails.add("", { group: "a", delay: "1 day" }))
+    const write = world.run(Tx.transact(Effect.andThen(counts, total.set(1))))
+    const writes = Effect.replicateEffect(write, 20)
+    yield* writes
+    expect((yield* world.callsIn(writes)).reads).toBeLessThanOrEqual(1)
   })
 
   test(`a writer that has read the counts of ${what} does not conflict with a debounce`, function* (world) {

@@ -7,7 +7,7 @@
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import { decodePart } from "../../../core/keys/KeyDecode.ts"
-import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { peekWithOwnWrites } from "../../../stm/operations/ownWrites.ts"
 import { mayWait } from "../../../stm/operations/waits.ts"
 import { afterBody } from "../../../stm/operations/afterBody.ts"
@@ -29,9 +29,16 @@ export const listLengths = (tx: TxView, cells: JobCells, also: ReadonlyArray<Ran
 /** Counts look at this many due jobs at most. */
 const maxDueJobs = 100
 
-/** Returns what `withDueJobs` reads: the due jobs, and the next one if the transaction may wait for it. */
+/**
+ * The range of the due jobs ends at a multiple of this many milliseconds. A range that ended at the current time would
+ * never be in the read cache, and so cost each writer another round trip.
+ */
+const dueStepMillis = 1_000
+
+/** Returns what `withDueJobs` reads: the jobs that are due or about to be, and the next one if the transaction may wait. */
 export const dueRanges = (tx: TxView, cells: JobCells): readonly [due: Range, ...next: ReadonlyArray<Range>] => {
-  const due = { ...cells.firstPageUntil("delayed", tx.nowMillis()), limit: maxDueJobs }
+  const endMillis = Math.ceil(tx.nowMillis() / dueStepMillis) * dueStepMillis
+  const due = { ...cells.firstPageUntil("delayed", endMillis), limit: maxDueJobs }
   return mayWait(tx) ? [due, { start: due.end, end: prefixEnd(cells.lists.delayed), limit: 1 }] : [due]
 }
 
@@ -52,11 +59,17 @@ export const withDueJobs = <C extends Pick<Counts, "waiting" | "delayed">>(
   if (counts.delayed === 0) return counts
   const [due, later] = dueRanges(tx, cells)
   const entries = group !== undefined && mayWait(tx) ? peekWithOwnWrites(tx, due) : tx.range(due)
+  const now = tx.nowMillis()
+  const timeOf = ({ key }: Item) => cells.timeAt("delayed", key)
   afterBody(tx, (root, commitsWrites) => {
-    if (commitsWrites || root.range(due).length === maxDueJobs) return
-    for (const { key } of root.range(later!)) root.wakeAt(cells.timeAt("delayed", key))
+    if (commitsWrites) return
+    const first = root.range(due)
+    const next = (first.length === maxDueJobs ? first : [...first, ...root.range(later!)]).find(
+      (it) => timeOf(it) > now
+    )
+    if (next !== undefined) root.wakeAt(timeOf(next))
   })
-  const all = entries.map((entry) => cells.jobAt(entry).metadata)
+  const all = entries.filter((entry) => timeOf(entry) <= now).map((entry) => cells.jobAt(entry).metadata)
   const own = all.filter((job) => group === undefined || job.group?.key === group)
   const jobs = own.filter(({ schedule }) => schedule === undefined)
   return { ...counts, waiting: counts.waiting + own.length, delayed: counts.delayed - jobs.length }
