@@ -148,6 +148,21 @@ export const workers: Record<string, Row> = {
     ]
   },
 
+  "a batch worker that stops requeues an incomplete batch at once, and logs nothing": {
+    *play(site) {
+      yield* site.put("a", "b")
+      const { stop } = site.start(({ work }) => work.batchWorker(() => Effect.never, { size: 3, wait: "1 minute" }))
+      yield* Effect.delay(Effect.timeout(stop, "1 second"), "1 second")
+      return { next: [yield* site.next(), yield* site.next()], log: site.logs }
+    },
+    expected: { next: ["a 1", "b 1"], log: [] },
+    differences: (["items", "tuples"] as const).map((kind) => ({
+      where: { kind },
+      because: "it has no `batchWorker`",
+      gives: "does not apply"
+    }))
+  },
+
   "a permanent error of a take stops a worker, within the grace of its handlers": {
     *play(site) {
       yield* site.put("a")

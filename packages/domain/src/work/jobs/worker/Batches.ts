@@ -29,6 +29,7 @@ import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.t
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
 import { logOnFailure, workerOptionNames } from "../../../data/leases/workerLifecycle.ts"
 import type { RunObserver } from "./observeRun.ts"
+import { WorkerStopping } from "./runWorker.ts"
 import { SharedPermits } from "./SharedPermits.ts"
 import { withTimeLimit } from "./timeLimit.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
@@ -63,6 +64,8 @@ interface BatchedJob<A, B, Run> {
    * call.
    */
   readonly sessions: ReadonlyArray<HolderSession>
+  /** Opens when the job's worker stops. */
+  readonly stopping: Latch.Latch
   readonly end: (exit: Exit.Exit<B, unknown>) => void
   /** The call that has this job, and how many of its jobs still want their outcome. */
   call?: { readonly fiber: Fiber.Fiber<unknown, unknown>; wanted: number }
@@ -150,11 +153,12 @@ export class Batches<A, B, Run extends NamedAttempt> {
 
   /** Runs a job in the next call, and ends with the `Exit` that the handler returns for that job. */
   run(value: A, run: Run, recheck: Recheck, timeoutMillis = Number.POSITIVE_INFINITY): Effect.Effect<B, unknown> {
-    return Effect.flatMap(HolderSessions, (sessions) =>
+    return Effect.withFiber((fiber) =>
       Effect.callback<B, unknown>((end) => {
+        const [sessions, stopping] = [fiber.getRef(HolderSessions), fiber.getRef(WorkerStopping)]
         const gatheredMillis = monotonicMillis(this.clock)
         const dueMillis = gatheredMillis + this.limits.waitMillis
-        const member = { value, run, recheck, gatheredMillis, dueMillis, timeoutMillis, sessions, end }
+        const member = { value, run, recheck, gatheredMillis, dueMillis, timeoutMillis, sessions, stopping, end }
         this.gathered.add(member)
         this.permits.occupy(1)
         this.hasGrown.openUnsafe()
@@ -192,6 +196,9 @@ export class Batches<A, B, Run extends NamedAttempt> {
     for (;;) {
       // Even a full call yields first. The worker may be stopping, and about to interrupt these jobs.
       yield* Effect.yieldNow
+      // A stop would wait for the rest of `wait`, and then cut off a job whose handler has not begun.
+      for (const member of this.gathered) if (member.stopping.isOpen()) this.drop(member, Exit.interrupt())
+      if (this.gathered.size === 0) return this.updateNextCall()
       const [members, now] = [[...this.gathered].slice(0, size), monotonicMillis(this.clock)]
       const dueMillis = members.length === size ? now : Math.min(...members.map((each) => each.dueMillis))
       const unrechecked = members.filter(({ recheckedMillis }) => recheckedMillis === undefined)
@@ -203,7 +210,8 @@ export class Batches<A, B, Run extends NamedAttempt> {
       } else if (recheckMillis <= now) yield* this.recheck(unrechecked)
       else {
         this.hasGrown.closeUnsafe()
-        yield* Effect.timeoutOption(this.hasGrown.await, Math.ceil(Math.min(dueMillis, recheckMillis) - now))
+        const changed = Effect.raceFirst(this.hasGrown.await, members[0]!.stopping.await)
+        yield* Effect.timeoutOption(changed, Math.ceil(Math.min(dueMillis, recheckMillis) - now))
       }
     }
   })
@@ -224,13 +232,17 @@ export class Batches<A, B, Run extends NamedAttempt> {
         if (Exit.isSuccess(result) && result.value !== null) {
           member.recheckedMillis = monotonicMillis(this.clock)
           member.dueMillis = Math.min(member.dueMillis, began + result.value)
-        } else if (this.gathered.delete(member)) {
-          this.permits.release(1)
-          member.end(Exit.isFailure(result) ? Exit.failCause(result.cause) : Exit.interrupt())
-        }
+        } else this.drop(member, Exit.isFailure(result) ? Exit.failCause(result.cause) : Exit.interrupt())
       }
       this.updateNextCall()
     })
+  }
+
+  /** Ends the run of a gathered job without a call. */
+  private drop(member: BatchedJob<A, B, Run>, exit: Exit.Exit<never, unknown>): void {
+    if (!this.gathered.delete(member)) return
+    this.permits.release(1)
+    member.end(exit)
   }
 
   private call(members: ReadonlyArray<BatchedJob<A, B, Run>>): Effect.Effect<unknown, unknown, any> {
