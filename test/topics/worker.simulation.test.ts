@@ -163,6 +163,22 @@ describe.each(sides)("a worker %s", (side) => {
     expect(diary.ended).toEqual(["a 14 after a gap"])
   })
 
+  test("reports the gap before a skipped message with the following one", function* (site, diary) {
+    site.start(side, diary.handler("a"))
+    yield* Effect.andThen(site.publish(13, 13, 14, 15), Effect.sleep("1 second"))
+    yield* Effect.andThen(site.run(Effect.andThen(news.trim({ last: 3 }), skipNext)), Effect.sleep(500))
+    expect(diary.ended).toEqual(["a 14 after a gap", "a 15"])
+  })
+
+  test("also if that gap is a message that has expired between two others", function* (site, diary) {
+    const brief = DTopic.make("news", { value: Schema.Int, timeToLive: "1 second" })
+    yield* site.run(Effect.all([news.publish(1), brief.publish(2), news.publishAll([13, 14])]))
+    yield* Effect.sleep("2 seconds")
+    site.start(side, diary.handler("a"))
+    yield* Effect.andThen(Effect.delay(site.run(skipNext), "1 second"), Effect.sleep(500))
+    expect(diary.ended).toEqual(["a 1", "a 14 after a gap"])
+  })
+
   test("continues in a new epoch, and reports the gap", function* (site, diary) {
     site.start(side, diary.handler("a"))
     yield* Effect.andThen(site.publish(1), Effect.sleep(500))

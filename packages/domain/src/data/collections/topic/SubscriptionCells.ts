@@ -5,6 +5,7 @@ import { invalidInput } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { fromCounter } from "../../../core/values/Value.ts"
 import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import { KeyOf } from "../../schema/Key.ts"
@@ -13,6 +14,7 @@ import * as Description from "../base/Description.ts"
 import { liveItems } from "../base/Items.ts"
 import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf } from "./Cursor.ts"
 import { idOf, labelOf, noMessage } from "./messageIds.ts"
+import { Retention } from "./Retention.ts"
 
 export class SubscriptionCells {
   /** Prefix of the cells with the cursors of subscriptions: `(name, false, "subscription", subscription)`. */
@@ -33,7 +35,7 @@ export class SubscriptionCells {
   /**
    * Returns the key `(name, null, "epoch", subscription)`. Its cell has the epoch in which the subscription was last
    * read, or the epoch of the position that it was set to. If the store's epoch is higher, the next message has
-   * `hasMissed`. An imported subscription has no such cell until its first read.
+   * `hasMissed`. An imported subscription has no such cell until its first read. A skip may set it to -1.
    */
   epochKey(subscription: string): Key {
     return this.base.meta + encodePart("epoch") + this.cursorKey(subscription).slice(this.prefix.length)
@@ -69,8 +71,17 @@ export class SubscriptionCells {
       if (next === undefined) throw refuse("has no unread message")
       const nextId = idOf(positionOf(next))
       if (nextId !== id) throw refuse(`is at message ${nextId}, not at ${id}`)
+      // No handler has dealt with a gap before the skipped message, so the following message must report it.
+      if (this.hasGapBefore(tx, subscription, next)) tx.set(this.epochKey(subscription), fromCounter(-1))
       tx.set(key, cursorValue(next))
     })
+  }
+
+  /** Whether unread messages before `next` were removed, or have expired. */
+  private hasGapBefore(tx: TxView, subscription: string, next: Cursor): boolean {
+    const [{ items }, cursor] = [this.base, this.cursorIn(tx, subscription)]
+    const expired = { start: successor(items + cursor), end: items + next, limit: 1 }
+    return new Retention(this.base).removedUpTo(tx) > cursor || tx.range(expired).length > 0
   }
 
   private nextCursor(tx: TxView, subscription: string): Cursor | undefined {
