@@ -151,6 +151,26 @@ const logs = (start: Start): Record<string, Row> => ({
     ]
   },
 
+  "that warning has no annotation of the caller that has opened the session": {
+    *play(site) {
+      yield* site.put("a", "b")
+      site.start(({ handle }) =>
+        Effect.andThen(
+          Effect.annotateLogs(
+            handle(() => Effect.void),
+            "caller",
+            "first"
+          ),
+          handle(() => Effect.never)
+        )
+      )
+      yield* Effect.andThen(Effect.delay(site.stall(20), 500), Effect.sleep("40 seconds"))
+      return { annotations: site.annotations.filter((_, i) => site.logs[i]!.includes(crashed)) }
+    },
+    expected: { annotations: [expect.not.objectContaining({ caller: "first" })] },
+    differences: [needsStore]
+  },
+
   "that warning also names the work that is dead now": {
     options: { maxDeliveries: 1 },
     *play(site) {

@@ -29,6 +29,7 @@ import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Latch from "effect/Latch"
+import { CurrentLogAnnotations } from "effect/References"
 import * as Scope from "effect/Scope"
 import { untraced, untracedContext } from "../../backend/untraced.ts"
 import { sharedByCopies, otherVersion, weftVersion } from "../../backend/copies.ts"
@@ -538,6 +539,8 @@ const openShared = <Id>(
     Effect.provideService(Fences, []),
     Effect.provideService(HolderSessions, []),
     Effect.provideService(RetriesInOutages, false),
+    // The first caller may be a handler. What the session logs later is not about that handler's work.
+    Effect.provideService(CurrentLogAnnotations, Context.get(engine.context, CurrentLogAnnotations)),
     // After `CommitUnknown` the session may exist, but it holds nothing, and will expire. The caller's own work has not
     // begun, so it gets `Unavailable` instead.
     Effect.mapError((cause) =>
