@@ -170,7 +170,7 @@ it.each(["process", "client"])("a worker in a %s logs the jobs that delay its sh
     })
     expect(yield* stopWith({ short: 14 })).toEqual([])
     expect(yield* stopWith({ short: 5, stuck: 20 })).toEqual([
-      expect.stringMatching(/"jobs".* handlers of "stuck"\. They were interrupted/)
+      expect.stringMatching(/"jobs".* handlers of job "stuck"\. They were interrupted/)
     ])
   })
   const logger = Logger.make(({ message }) => void logs.push(String(message)))
