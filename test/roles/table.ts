@@ -59,7 +59,7 @@ const typed: Rows = {
   },
   topic: {
     read: "messages next nextId subscriptions values",
-    write: "publishAll subscribe done lock seek unsubscribe trim",
+    write: "publishAll subscribe done failed lock seek unsubscribe trim",
     nothing: "release"
   },
   bytes: { read: "size read changes", write: "write append resize" },

@@ -1,10 +1,14 @@
 /** Topics (`DTopic`) over RPC: the operations of the server, and the handle of a client. */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
+import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
+import { steadyMillis } from "../client/callTimeouts.ts"
 import { pinnedTo } from "../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../client/Remote.ts"
 import { StampWire, wire, type Wire } from "../protocol/Wire.ts"
@@ -17,8 +21,10 @@ import {
   callSite,
   Definition,
   messageAnnotations,
+  messageOf,
   requireKnownOptions,
   runItemWorker,
+  shorten,
   subscriptionLabelOf,
   SubscriptionWorker,
   type TreeDescription
@@ -30,6 +36,9 @@ import { Grant, requestFields, requesting } from "./locks/fields.ts"
 import { anyLock, type Queue } from "./locks/RemoteHold.ts"
 import { releaseCall } from "./locks/sessionTable.ts"
 
+/** A client sends this many characters of a handler's error. */
+const maxErrorCharacters = 1_000
+
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
@@ -40,6 +49,7 @@ interface LocalTopic<A> extends DTopic<A, any> {
     keepsEpoch?: boolean
   ) => Pick<Subscription<A, any>, "remove" | "seek" | "take"> & {
     readonly nextId: (known?: string) => Effect.Effect<string, StoreError, any>
+    readonly countHandler: (exit: Exit.Exit<void, string>, millis: number) => Effect.Effect<void, StoreError, any>
   }
   readonly messagesFrom: (
     from: Start | undefined
@@ -65,6 +75,43 @@ const lockTable = (h: DTopic<any, any>) => {
       { ...requesting, permission: "write" }
     ),
     release: releaseCall()
+  }
+}
+
+/** The operations by which a client tells how its handler has ended. Both count that for the reports. */
+const handlerTable = (h: LocalTopic<any>) => {
+  const run = { name: Schema.String, millis: Schema.Int }
+  return {
+    // Moves the subscription past a message, if that is still its next one. `hasMissed` is the flag of that message, as
+    // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
+    done: rpc(
+      "write",
+      { ...run, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
+      Schema.Void,
+      (p, server) => {
+        const { countHandler, take } = h.subscription(p.name, p.hasMissed === false)
+        // Takes the next message. If there is none, or it is another one, the transaction would wait. `orNone` then
+        // undoes the take instead.
+        const taken = Effect.flatMap(take, ({ position }) =>
+          server.check(Equal.equals({ ...position }, { ...p.position }))
+        )
+        // The handler, or another reader, may have removed the subscription.
+        return Effect.asVoid(
+          Effect.catchIf(
+            server.orNone(Effect.andThen(taken, countHandler(Exit.void, p.millis))),
+            ({ reason }) => reason._tag === "InvalidInput",
+            () => Effect.void
+          )
+        )
+      }
+    ),
+    failed: rpc(
+      "read",
+      { ...run, error: Schema.String },
+      Schema.Void,
+      (p) => h.subscription(p.name).countHandler(Exit.fail(p.error), p.millis),
+      { permission: "write" }
+    )
   }
 }
 
@@ -100,28 +147,7 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
       h.subscription(p.name).nextId(p.known)
     ),
     ...lockTable(h),
-    // Moves the subscription past a message, if that is still its next one. `hasMissed` is the flag of that message, as
-    // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
-    done: rpc(
-      "write",
-      { ...name, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
-      Schema.Void,
-      (p, server) => {
-        // Takes the next message. If there is none, or it is another one, the transaction would wait. `orNone` then
-        // undoes the take instead.
-        const taken = Effect.flatMap(h.subscription(p.name, p.hasMissed === false).take, ({ position }) =>
-          server.check(Equal.equals({ ...position }, { ...p.position }))
-        )
-        // The handler, or another reader, may have removed the subscription.
-        return Effect.asVoid(
-          Effect.catchIf(
-            server.orNone(taken),
-            ({ reason }) => reason._tag === "InvalidInput",
-            () => Effect.void
-          )
-        )
-      }
-    ),
+    ...handlerTable(h),
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
     unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
@@ -147,16 +173,44 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>
 }
 
-const subscriptionHandle = <A>(
-  { connection, name: topic, send, store }: Stub<TopicTable<A>>,
-  remote: RemoteShape,
-  name: string
-): RemoteSubscription<A> => {
-  const next = Effect.map(pinnedTo(remote, beginWait(connection, send("next", { name }))), (message) => {
-    const done = pinnedTo(remote, send("done", { name, position: message.position, hasMissed: message.hasMissed }))
+/** Returns how a client reads the next message of a subscription, and how it runs a handler with one. */
+const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, remote: RemoteShape, name: string) => {
+  const received = Effect.zip(pinnedTo(remote, beginWait(connection, send("next", { name }))), Clock.Clock)
+  const next = Effect.map(received, ([message, clock]) => {
+    const [{ hasMissed, position }, beganMillis] = [message, steadyMillis(clock)]
+    const done = Effect.suspend(() =>
+      send("done", { name, position, hasMissed, millis: Math.round(steadyMillis(clock) - beganMillis) })
+    )
     // Idempotent, so it is also repeated after `CommitUnknown`.
-    return { message, acknowledge: remote.outages.retry(done, isOutage) }
+    return { message, acknowledge: remote.outages.retry(pinnedTo(remote, done), isOutage) }
   })
+  /** A failure is reported in the background, so that the handler's caller does not wait in an outage. */
+  const handle = <B, E, R>(
+    handler: (message: Message<A>) => Effect.Effect<B, E, R>,
+    message: Message<A>,
+    deliveries?: number
+  ) =>
+    Effect.clockWith((clock) => {
+      const beganMillis = steadyMillis(clock)
+      const report = (cause: Cause.Cause<E>) => {
+        const failed = send("failed", {
+          name,
+          error: shorten(messageOf(cause), maxErrorCharacters),
+          millis: Math.round(steadyMillis(clock) - beganMillis)
+        })
+        return Effect.forkDetach(Effect.ignore(pinnedTo(remote, failed)), { startImmediately: true })
+      }
+      const call = Effect.suspend(() =>
+        asHandler(handler(message), messageAnnotations(topic, name, message.position, deliveries))
+      )
+      return Effect.tapCauseIf(call, (cause) => !Cause.hasInterruptsOnly(cause), report)
+    })
+  return { next, handle }
+}
+
+const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, name: string): RemoteSubscription<A> => {
+  const { connection, name: topic, send, store } = stub
+  const { handle, next } = readerOf<A>(stub, remote, name)
   const pinned = Effect.succeed(remote)
   const queue: Queue = {
     connection: pinned,
@@ -177,12 +231,7 @@ const subscriptionHandle = <A>(
   return {
     name,
     process: (handler) =>
-      Effect.flatMap(next, ({ acknowledge, message }) =>
-        Effect.tap(
-          Effect.suspend(() => asHandler(handler(message), messageAnnotations(topic, name, message.position))),
-          acknowledge
-        )
-      ),
+      Effect.flatMap(next, ({ acknowledge, message }) => Effect.tap(handle(handler, message), acknowledge)),
     worker: (handler, options) => {
       const definition = Definition.ofHandler(topic, handler, callSite(), "topic")
       const state = { name: topic, label: source.label, ...connectionStateOf(pinned) }
@@ -190,8 +239,7 @@ const subscriptionHandle = <A>(
         new SubscriptionWorker(source).run(definition, options, (leases, worker) =>
           runItemWorker(
             { ...state, ...leases },
-            ({ deliveries, message }) =>
-              asHandler(handler(message), messageAnnotations(topic, name, message.position, deliveries)),
+            ({ deliveries, message }) => handle(handler, message, deliveries),
             worker
           )
         )

@@ -175,7 +175,9 @@ describe.each(Object.entries(kinds))("%s in backoff", (collection, { command, li
     Effect.gen(function* () {
       const [root, reader] = yield* Effect.all([loggedIn("root"), loggedIn("reader")])
       const { collections, problems } = yield* root["Admin.status"]()
-      expect(problems.filter(({ kind }) => kind === "failing")).toMatchObject([{ collection, list: "delayed" }])
+      expect(problems.filter(({ kind }) => kind === "failing")).toMatchObject([
+        { collection, list: "delayed", detail: expect.stringContaining(`weft ${command} retry-delayed ${collection}`) }
+      ])
       const mayRetry = (all: typeof collections) =>
         all.flatMap(({ sections }) => sections.filter((each) => each.mayRetryDelayed).map(({ name }) => name))
       expect([mayRetry(collections), mayRetry((yield* reader["Admin.status"]()).collections)]).toEqual([

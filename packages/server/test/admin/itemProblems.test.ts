@@ -1,7 +1,7 @@
 /** Tests what `weft problems` says about the handlers of clients, and about dead letters that block producers. */
-import { Effect, Redacted, Schema } from "effect"
+import { Effect, Fiber, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DQueue, Sessions } from "@weft/domain"
+import { DQueue, DTopic, Sessions } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -124,4 +124,29 @@ describe("dead letters", () => {
         expect(yield* Effect.delay(lines, "15 seconds")).toEqual([expect.stringMatching(/queue: 1 dead letter$/)])
       })
     ))
+})
+
+it("a message that keeps failing in a client is a problem with its remedy, until a run succeeds", () => {
+  const api = { news: DTopic.make("news", { value }) }
+  const { news } = Collections.remote(api)
+  return onSite(
+    everyone,
+    function* ({ serve, service, store }) {
+      yield* serve("one", { login: undefined, token: Redacted.make(tokenOf("worker")) })
+      const { use } = yield* service("worker")
+      // The cast is right, because the check opens a process of its own.
+      const linesNow = Effect.provideService(lines as Effect.Effect<Array<string>, unknown, Backend>, Backend, store)
+      const { process, worker } = yield* use(news.subscribe("mailer"))
+      const failing = yield* Effect.forkScoped(use(worker(() => Effect.fail("503"))))
+      yield* use(news.publish(1))
+      expect(yield* Effect.delay(linesNow, "40 seconds")).toEqual([
+        expect.stringMatching(/503.* the last \d runs failed .* `weft topic skip news mailer \d+\.0` skips/)
+      ])
+      yield* Effect.andThen(Fiber.interrupt(failing), use(process(() => Effect.void)))
+      // A subscription without unread messages has no problem anyway.
+      yield* Effect.andThen(Effect.sleep("20 seconds"), use(news.publish(2)))
+      expect(yield* linesNow).toEqual([])
+    },
+    api
+  )
 })

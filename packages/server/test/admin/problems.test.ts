@@ -188,6 +188,15 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
     ],
     /^render: a handler has held its tuple for 1h 5\dm · In web-3\./
   ],
+  "a subscriber hangs": [
+    [
+      start(
+        Effect.flatMap(Effect.tap(news.subscribe("a"), news.publish(1)), ({ worker }) => worker(() => Effect.never))
+      ),
+      Effect.sleep("2 hours")
+    ],
+    /a handler has run for .* `weft lock free \/a --tree weft.topic.news --yes` interrupts a worker's handler$/
+  ],
   "a subscriber is gone": [
     [runThenWait(Effect.andThen(news.subscribe("a"), news.publish(1)))],
     /subscriber "a": is 9h behind · It is not taking messages.* Its next message is \d+\.0$/

@@ -65,9 +65,10 @@ export const countHandlerOfClient = (
   tx: TxView,
   name: string,
   exit: Exit.Exit<unknown, unknown>,
-  sinceMillis: number
+  sinceMillis: number,
+  subscription?: string
 ): void => {
-  const tally = reporterOf(tx)?.tally("handler", name)
+  const tally = reporterOf(tx)?.breakdown("handler", name, subscription)
   if (tally === undefined) return
   const millis = Math.max(0, tx.nowMillis() - sinceMillis)
   tx.onCommit({ effect: Effect.sync(() => countExit(tally, exit) && tally.time(millis)) })

@@ -2,10 +2,12 @@
  * Finds the queues, tuple spaces and subscriptions of topics that fail or are overdue. `questions.ts` has the rules.
  */
 import * as Effect from "effect/Effect"
+import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
 import type { Stats } from "@weft/domain/core/reports/Stats"
-import { InspectItems } from "@weft/domain/internal"
+import { InspectItems, shellWord } from "@weft/domain/internal"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import type { Problem, Subscription } from "../../protocol/operators/AdminResponses.ts"
+import { lockArguments } from "../lockPaths.ts"
 import { minutes, plural } from "../words.ts"
 import type { CheckContext } from "./CheckContext.ts"
 import { type Track, usualItemWait, usualRun, usualWait } from "./Past.ts"
@@ -108,6 +110,11 @@ const isStillFull = Effect.fnUntraced(function* ({ past }: CheckContext, collect
   return (yield* InspectItems.count(collection)) > Number(detail)
 })
 
+const withAdvice = (finding: Finding, advice: string): Finding => ({
+  ...finding,
+  detail: finding.detail === undefined ? advice : `${finding.detail}. ${advice}`
+})
+
 /** Finds items that fail each time. The reports of handlers don't show them while other items succeed. */
 const checkRedeliveries = ({ delayed }: InspectItems.Items, noun: string): Finding | undefined => {
   const failing = delayed.filter(({ failure }) => failure !== undefined)
@@ -142,6 +149,8 @@ const checkHandlers = Effect.fnUntraced(function* (
   const isInBackoff = items.delayed.some(
     ({ dueMillis, failure }) => failure !== undefined && (noun === "tuple" || dueMillis! > nowMillis)
   )
+  const command = `weft ${noun === "tuple" ? "tuple" : "queue"} retry-delayed ${shellWord(collection)}`
+  const endBackoffs = `\`${command}\` ends the backoffs`
   return [
     dead.length > 0 &&
       ({
@@ -151,7 +160,7 @@ const checkHandlers = Effect.fnUntraced(function* (
         message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}${blocking}`,
         ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
       } satisfies Finding),
-    failing && isInBackoff ? { ...failing, list: "delayed" } : failing,
+    failing && isInBackoff ? { ...withAdvice(failing, endBackoffs), list: "delayed" } : failing,
     unreadable(context, collection, noun),
     inFlight.length > 0 && checkHanging(track, "handler", nowMillis),
     yield* heldTooLong(context, collection, inFlight, noun)
@@ -239,12 +248,14 @@ export const subscriptionProblems = (
     ? "It is not taking messages. Check that it is running"
     : withLatency("It can't keep up", track ? [track] : [], nowMillis)
   const why = track?.total.course?.streak ? lastFault(track, nowMillis) : { detail }
-  const found =
-    checkFailing(track, tolerances.subscription, nowMillis) ??
-    checkHanging(track, "handler", nowMillis) ??
-    (isBehind && overdue(`is ${minutes(lagMillis)} behind`, why))
+  const failing = checkFailing(track, tolerances.subscription, nowMillis)
+  const hanging = checkHanging(track, "handler", nowMillis)
+  const skip = `\`weft topic skip ${shellWord(collection)} ${shellWord(name)} ${next}\` skips its next message`
+  // The message of a hanging handler may have been skipped already, so the next one may be innocent.
+  const interrupt = `\`weft lock free ${lockArguments([name], topicTreePrefix + collection)} --yes\` interrupts a worker's handler`
+  const behind = isBehind && withAdvice(overdue(`is ${minutes(lagMillis)} behind`, why), `Its next message is ${next}`)
   return problemsAbout(
     { subject: "subscription", collection, name },
-    found && { ...found, detail: [found.detail ?? [], `Its next message is ${next}`].flat().join(". ") }
+    (failing && withAdvice(failing, skip)) ?? (hanging && withAdvice(hanging, interrupt)) ?? behind
   )
 }

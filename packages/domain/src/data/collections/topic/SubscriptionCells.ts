@@ -1,5 +1,6 @@
 /** The cells of a topic's subscriptions, and the operations on them that decode no message. */
 import type * as Effect from "effect/Effect"
+import type * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -7,6 +8,7 @@ import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { fromCounter } from "../../../core/values/Value.ts"
 import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import { countHandlerOfClient } from "../../../stm/operations/counted.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import { KeyOf } from "../../schema/Key.ts"
 import type { Collection } from "../base/Collection.ts"
@@ -57,6 +59,18 @@ export class SubscriptionCells {
       const id = next === undefined ? noMessage : idOf(positionOf(next))
       if (id === known) throw retry
       return id
+    })
+  }
+
+  /** Counts a handler that has run in a client for `millis`. Fails if the subscription was removed. */
+  countHandler(
+    subscription: string,
+    exit: Exit.Exit<unknown, unknown>,
+    millis: number
+  ): Effect.Effect<void, StoreError, any> {
+    return this.base.operation("process.count", (tx) => {
+      this.cursorIn(tx, subscription)
+      countHandlerOfClient(tx, this.base.name, exit, tx.nowMillis() - millis, subscription)
     })
   }
 
