@@ -123,6 +123,28 @@ for (const [what, prefix] of [
     }).pipe(inNewStore)
   )
 
+it.effect("only an import with `replace` ends a pause of a job queue or of a group", () =>
+  Effect.gen(function* () {
+    const group = jobs.group("ada")
+    const rateLimit = { max: 5, per: "1 minute" } as const
+    const add = jobs.add(1, { group: "ada" })
+    const limit = Effect.all([jobs.setLimits({ maxActive: 3 }), group.setLimits({ rateLimit })])
+    const pauses = Effect.map(Effect.all([jobs.controls, group.controls]), (all) => all.map(({ isPaused }) => isPaused))
+    for (const [fill, maxActive] of [
+      [add, undefined],
+      [Effect.andThen(add, limit), 3]
+    ] as const) {
+      const text = yield* inNewStore(Effect.andThen(fill as Step, exportText([jobs])))
+      yield* Effect.gen(function* () {
+        yield* Effect.all([jobs.pause, group.pause, importText([jobs], text)])
+        assert.deepStrictEqual([yield* pauses, (yield* jobs.controls).maxActive], [[true, true], maxActive])
+        yield* importText([jobs], text, true)
+        assert.deepStrictEqual(yield* pauses, [false, false])
+      }).pipe(inNewStore)
+    }
+  })
+)
+
 it.live("an import stops emptying a collection when a restore begins", () =>
   Effect.gen(function* () {
     const server = MemoryBackend.make()

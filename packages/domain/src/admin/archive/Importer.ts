@@ -12,7 +12,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { IndexRegistry } from "../../data/collections/map/IndexRegistry.ts"
 import { generationsKey } from "../../core/commits/Generations.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
-import { prefixEnd } from "../../core/keys/Key.ts"
+import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { auditLog } from "../../core/SystemKeys.ts"
 import { typeId } from "../../core/typeId.ts"
 import { Value } from "../../core/values/Value.ts"
@@ -230,12 +230,13 @@ export class Importer {
       if (this.options.dryRun === true) return
       const { collection, schemas } = reader
       yield* transactUnopened(collection, (tx) => schemas.register(tx))
-      yield* clearCollection(collection, (step) =>
+      const mayErase = this.options.replace === true
+      const transact = (step: (tx: TxView) => boolean) =>
         transactUnopened(collection, (tx) => {
-          if (this.options.replace !== true && hasContent(tx, collection)) throw this.wasWritten(collection)
+          if (!mayErase && hasContent(tx, collection)) throw this.wasWritten(collection)
           return step(tx)
         })
-      )
+      yield* clearCollection(collection, transact, mayErase ? [] : collection.layout.settings)
       this.lastStoredLine = this.lineNumber
     })
   }
@@ -313,19 +314,22 @@ const hasContent = (tx: TxView, { base, layout }: PreparedCollection): boolean =
 /**
  * Removes all cells of a collection. That includes the cells that its public `clear` would keep. Only
  * the list of a map's indexes stays, so that running processes continue maintaining these indexes.
+ * So do the cells with a prefix in `settings`.
  *
  * It deletes in steps, from the highest key down. The entries of a collection have higher keys than its index cells,
  * so they go first, and no step leaves an entry without its index cells.
  */
 export const clearCollection = <R>(
   { base }: PreparedCollection,
-  transact: (step: (tx: TxView) => boolean) => Effect.Effect<boolean, StoreError, R>
+  transact: (step: (tx: TxView) => boolean) => Effect.Effect<boolean, StoreError, R>,
+  settings: ReadonlyArray<Key> = []
 ): Effect.Effect<void, StoreError, R> => {
   const { end, start } = keysOf(base.name)
+  const kept = [generationsKey(base.meta), ...settings].sort()
+  const between = [start, ...kept.map(prefixEnd)].map((from, i) => ({ start: from, end: kept[i] ?? end }))
+  const spans = [...between.reverse(), InboxCells.cellsOf(base.name)]
   const step = (limit: number) =>
     transact((tx) => {
-      const kept = generationsKey(base.meta)
-      const spans = [{ start: prefixEnd(kept), end }, { start, end: kept }, InboxCells.cellsOf(base.name)]
       const hasMore = spans.some((span) => {
         const cells = tx.range({ ...span, limit, reverse: true })
         if (cells.length > 0) tx.deleteRange(cells.at(-1)!.key, span.end)

@@ -39,6 +39,8 @@ export interface Layout {
   readonly prefetch?: (tx: TxView, lines: ReadonlyArray<Line>) => void
   /** The prefixes of content that is neither among the collection's items nor in its index. */
   readonly otherContent?: ReadonlyArray<Key>
+  /** The prefixes of settings, which an empty collection may have. Only an import with `replace` deletes them. */
+  readonly settings?: ReadonlyArray<Key>
   /** Whether `write` would overwrite content with these lines. `index` is that of the first. Without it, none can. */
   readonly overwrites?: (tx: TxView, lines: ReadonlyArray<Line>, index: number) => boolean
   /** Stores a line. `index`: how many lines of the collection come before. */

@@ -13,7 +13,7 @@ import { jsonOf, jsonValue } from "../../core/values/JsonValue.ts"
 import { rowOf } from "../../work/jobs/operations/inboxRows.ts"
 import { JobCells, marker, withoutRun } from "../../work/jobs/stored/JobCells.ts"
 import type { JobMetadata } from "../../work/jobs/stored/JobValue.ts"
-import { controlsKey } from "../../work/jobs/stored/limits/controls.ts"
+import { controlsKey, controlsOf } from "../../work/jobs/stored/limits/controls.ts"
 import * as Gates from "../../work/jobs/stored/limits/gates.ts"
 import { groupOf } from "../../work/jobs/stored/newJob.ts"
 import { isSentId, OutboxCells } from "../../work/jobs/stored/OutboxCells.ts"
@@ -185,6 +185,11 @@ const writeInboxRow = (tx: TxView, queue: string, json: string, index: number): 
   tx.set(InboxCells.idKey(queue, id, position), InboxCells.idValue())
 }
 
+const addControls = (tx: TxView, key: Key, imported: Controls): void => {
+  const { isPaused, ...stored } = controlsOf(tx, key)
+  tx.set(key, jsonValue({ ...imported, ...stored, isPaused: isPaused || imported.isPaused }))
+}
+
 /** Returns the line of a cell. */
 const lineOfCell = (
   cells: JobCells,
@@ -297,15 +302,19 @@ export const jobLayout = (base: Collection<any>): Layout => {
         )
       ),
     otherContent: [outbox.jobs, onDeadQueue.list],
+    settings: [controls, cells.groups.gates, cells.groups.lapses],
     overwrites: (tx, lines) => lines.some((line) => "state" in line && storedJob(tx, line) !== undefined),
     write: (tx, { id, schema: _, value, ...line }, index) => {
       if (line["inbox"] !== undefined) return writeInboxRow(tx, base.name, line["inbox"], index)
       const cellKey = cellOf({ id, ...line })
       const { gate, ofGroup } = line
-      if (gate !== undefined)
-        return Gates.write(tx, cells, ofGroup, { ...gate, lapse: Gates.read(tx, cells, ofGroup).lapse })
-      const json =
-        line["child"] ?? line["failed"] ?? line["declared"] ?? line["controls"] ?? line["death"] ?? line["receipt"]
+      // The settings that the store has prevail, so that an import ends no pause.
+      if (gate !== undefined) {
+        const stored = withoutUndefined(Gates.read(tx, cells, ofGroup))
+        return Gates.write(tx, cells, ofGroup, { ...gate, lapse: undefined, ...stored })
+      }
+      if (line["controls"] !== undefined) return addControls(tx, controls, line["controls"])
+      const json = line["child"] ?? line["failed"] ?? line["declared"] ?? line["death"] ?? line["receipt"]
       if (json !== undefined) return tx.set(cellKey, jsonValue(json))
       if (id === undefined) return tx.set(cellKey, value ?? marker)
       // The Schema has checked the fields.
