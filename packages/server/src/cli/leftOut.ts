@@ -5,7 +5,8 @@
 import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import { fence } from "@weft/domain/core/MoveCells"
-import { partitionMarker, tenantMarker } from "@weft/domain/core/SystemKeys"
+import { decodeFrom } from "@weft/domain/core/keys/KeyDecode"
+import { partitionMarker, perCollection, tenantMarker } from "@weft/domain/core/SystemKeys"
 import { jsonOf } from "@weft/domain/core/values/JsonValue"
 import { directorySchemas, firstLocationOf } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
@@ -35,3 +36,20 @@ export const sayLeftOut = Effect.fnUntraced(function* (advice: string, isFirstLo
   yield* Console.error(`Left out: ${others.join(", ")}. ${advice}`)
   return others
 })
+
+/**
+ * Names the classes that a store of a module knows of, but the module does not export. `directories` has the names of
+ * the directories that it does export. A store that can't be read is reported by the command itself.
+ */
+export const sayNotExported = Effect.fnUntraced(function* (
+  { engine }: Store.Shape,
+  directories: ReadonlyArray<string>,
+  hasPartitions: boolean
+) {
+  const { end, start } = directorySchemas
+  const { cells, ranges } = yield* engine.backend.read({ keys: [partitionMarker], ranges: [{ start, end }] })
+  const names = ranges.flat().map(({ key }) => String(decodeFrom(key, perCollection.schemas.length)[0]))
+  const other = names.find((name) => !directories.some((each) => `${name}/`.startsWith(`${each}/`)))
+  if (other !== undefined) yield* Console.error(`Left out: the tenants in ${other}. Export their class.`)
+  if (cells[0] !== undefined && !hasPartitions) yield* Console.error("Left out: the partitions. Export their class.")
+}, Effect.ignore)

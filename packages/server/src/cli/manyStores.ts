@@ -15,6 +15,7 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { defaultStore, refuse, type Target } from "./common.ts"
 import { optional } from "./flags.ts"
+import { sayNotExported } from "./leftOut.ts"
 
 /** All partitions of one class. Its backends need no services here, because the module's `stores` provides them. */
 export type Partitions = WholeSet<StoreError, never>
@@ -128,13 +129,9 @@ export const onApplication = Effect.fnUntraced(
       )
     // The cast can't be checked, because the types of a module are gone when it runs.
     const { failures, services } = yield* openStores(layers as unknown as ReadonlyArray<Layer.Layer<never, unknown>>)
-    const stores = new Map([...services.mapUnsafe].filter(([key]) => key.startsWith(storePrefix)))
+    const stores = new Map<string, Store.Shape>([...services.mapUnsafe].filter(([key]) => key.startsWith(storePrefix)))
     const parts: Opened["parts"] = [
-      ...[...stores].map(([key, store]) => ({
-        kind: "store" as const,
-        name: nameOf(key),
-        store: store as Store.Shape
-      })),
+      ...[...stores].map(([key, store]) => ({ kind: "store" as const, name: nameOf(key), store })),
       ...partitions.map((all) => ({ kind: "partitions" as const, name: all.name, all })),
       ...tenants
         .filter(({ directory }) => stores.has(directory.store.key))
@@ -148,6 +145,9 @@ export const onApplication = Effect.fnUntraced(
       if (!stores.has(Store.key) && ("stores" in exports || "layer" in exports))
         yield* Console.error("Left out: the default store, if the application has one. `stores` does not provide it.")
     }
+    const directories = tenants.map(({ directory }) => directory.entries.name)
+    const say = (store: Store.Shape) => sayNotExported(store, directories, partitions.length > 0)
+    yield* Effect.forEach(stores.values(), say, { concurrency: "unbounded" })
     for (const name of unlistedTenants)
       yield* Console.error(`Left out: the tenants ${JSON.stringify(name)}, because no directory lists them.`)
     return yield* Effect.provideContext(use({ parts, failures }), services)

@@ -226,6 +226,16 @@ test("a command refuses a module that lacks a store, and says what it leaves out
   expect((yield* weftWith({ read, stores })("backup", at("tuesday"))).printed).toContain("3-Bank")
 })
 
+test("a command names the tenants and partitions whose class the module does not export", function* (tools) {
+  const { all, at, backUp, fileOf, urls, weft, weftWith } = tools
+  yield* backUp
+  urls.set("main", fileOf("bank0"))
+  expect((yield* weftWith({ stores: all.stores, Orgs: all.Orgs })("backup", at("tuesday"))).errors).toMatch(
+    /^(?=[^]*Left out: the partitions)(?=[^]*Left out: the tenants in weft.tenants.Teams)/
+  )
+  expect((yield* weft("problems")).errors).not.toContain("Left out")
+})
+
 test("`stores` provides what the backends of a class need", function* ({ at, backend, backUp, weftWith }) {
   class Prefix extends Context.Service<Prefix, string>()("Prefix") {}
   class Bank extends Partitions.Service<Bank>()("Bank", {
