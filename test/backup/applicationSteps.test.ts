@@ -82,7 +82,7 @@ test("a restore that is killed at any step has opened no store too early, and su
       day: day && toCounter(day.value)
     }))
   )
-  yield* Effect.all([setDay(monday), usual.backUp(folder)])
+  yield* Effect.all([setDay(monday), usual.backUp(folder), usual.create(["newer"])])
 
   /** A step is a commit that closes, clears, fills or opens a store. Returns whether the restore had that many. */
   const killAfter = Effect.fnUntraced(function* (steps: number) {
@@ -114,7 +114,7 @@ test("a restore that is killed at any step has opened no store too early, and su
       expect(reopened).toEqual(expect.arrayContaining(["main", "shared", "other", "bank0", "bank1"]))
     yield* usual.restore(folder)
     expect(yield* states).toEqual(names.map((name) => ({ name, isOpen: true, day: monday })))
-    expect(yield* usual.names).toEqual(["acme", "team"])
+    expect(yield* usual.names).toEqual(["acme", "newer", "team"])
   }
   // Steps of concurrent stores may fall together, but each store has its own commit to close and to open.
   expect(steps).toBeGreaterThan(2 * names.length)
@@ -125,7 +125,7 @@ test("a restore does not open a tenant that another restore has taken over", fun
   const usual = processOn(stores.backend)
   yield* Effect.all([usual.create(["acme"]), usual.backUp(folder)])
   const takeOver = Operation.make(Store, "take", (tx) => tx.set(restoreMarker, fromCounter(1)))
-  stores.before("raiseEpoch", "shared", stores.directly("acme")(takeOver))
+  stores.before("raiseEpoch", "acme", stores.directly("acme")(takeOver))
   expect((yield* Effect.flip(usual.restore(folder))).message).toMatch(/"acme": Another restore/)
 })
 

@@ -4,7 +4,7 @@
  */
 import { copyFileSync, readdirSync, statSync } from "node:fs"
 import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
-import { Effect, FileSystem, Layer, Logger, Option, Schema, Stream } from "effect"
+import { Array as Arr, Effect, FileSystem, Layer, Logger, Option, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import { stableText } from "@weft/domain/test/stableText"
 import { backUp } from "../../packages/domain/src/application/backUp.ts"
@@ -16,6 +16,7 @@ import { jsonValue } from "../../packages/domain/src/core/values/JsonValue.ts"
 import { fromCounter } from "../../packages/domain/src/core/values/Value.ts"
 import { DRef, Store, type StoreError, Tx } from "../../packages/domain/src/index.ts"
 import * as Operation from "../../packages/domain/src/stm/operations/Operation.ts"
+import { importingValue } from "../../packages/domain/src/stm/store/restoreMarker.ts"
 import { Directory } from "../../packages/domain/src/tenants/Directory.ts"
 import { TenantStores } from "../../packages/domain/src/tenants/TenantStores.ts"
 import { keysIn, Shared } from "../../packages/domain/test/support/tenantSuite.ts"
@@ -161,15 +162,24 @@ test("a restore stops if it can't read the directory", function* ({ load, notes,
   expect(yield* notes).toEqual(["monday", "tuesday"])
 })
 
-test("a restore that fails in a tenant's store lists no tenant, and can be run again", function* (tools) {
-  const { load, notes, save, states, stores, write } = tools
+test("a restore that fails in a tenant's store can be run again", function* (tools) {
+  const { load, notes, save, stores, write } = tools
   yield* Effect.all([write("a", "monday"), save])
   stores.servers.clear()
   yield* Effect.flip(load(Effect.sync(() => stores.before("commit", "a", down))))
-  expect(yield* states).toEqual([])
   yield* stores.directly("a")(Operation.make(Store, "kill", (tx) => tx.set(restoreMarker, fromCounter(1))))
   yield* load()
   expect(yield* notes).toEqual(["monday"])
+})
+
+test("a restore after a killed import keeps the newer tenants, however many", function* (tools) {
+  const { load, save, script, states, tenants, write } = tools
+  yield* Effect.all([write("a", "monday"), save])
+  yield* script(Effect.forEach(Arr.range(1, 250), (index) => tenants.create(`newer${index}`)))
+  yield* script(Operation.make(Shared, "kill", (tx) => tx.set(restoreMarker, importingValue)))
+  yield* load()
+  expect(yield* states).toHaveLength(251)
+  expect(yield* script(directory.entries.size)).toBe(251)
 })
 
 test("a restore replaces a tenant of the same name, and the data in the shared store", function* (tools) {

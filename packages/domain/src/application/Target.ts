@@ -32,9 +32,12 @@ export class Target {
   readonly saved: SavedFile
   /** The name of the store's location, once `check` has found it. */
   location: string | undefined
+  /** The collections that the restore neither empties nor fills. */
+  readonly kept: Array<string> = []
+  /** The version of the marker, once `close` has set it. */
+  markerVersion: Version = 0
   private readonly withStore: WithStore
   private readonly options: Options
-  private markerVersion: Version = 0
 
   constructor(label: string, saved: SavedFile, withStore: WithStore, options: Options) {
     this.label = label
@@ -101,7 +104,7 @@ export class Target {
     run: (restorer: Restorer, store: StoreShape) => Effect.Effect<void, StoreError | PlatformError, any>
   ): Step {
     return this.use((store) => {
-      const restorer = new Restorer(Store, store.engine)
+      const restorer = new Restorer(Store, store.engine, this.kept)
       restorer.markerVersion = this.markerVersion
       return Effect.map(run(restorer, store), () => void (this.markerVersion = restorer.markerVersion))
     })

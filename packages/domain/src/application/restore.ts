@@ -3,11 +3,10 @@
  * begins:
  *
  * 1. It checks all stores.
- * 2. It closes all stores except the directories of tenants, and then fills them.
- * 3. It does the same with the directories. They come last, because a restore that is killed from here until step 5 has
- *    ended forgets the tenants that were created or removed after the backup.
- * 4. It opens all stores except the tenants.
- * 5. It lists the tenants in their directories.
+ * 2. It closes all stores.
+ * 3. It fills all stores, but leaves the entries of tenant directories as they are.
+ * 4. It adds the tenants of the backup to these entries.
+ * 5. It opens all stores except the tenants.
  * 6. It opens the tenants, whose jobs may write to the other stores, and wakes them.
  *
  * So no store opens before all have their data. Otherwise a worker of a restored store could do its work in a store
@@ -97,20 +96,21 @@ export const restore = Effect.fnUntraced(function* <D>(
     )
   ]
   const classes = plans.flatMap(({ tenants }) => tenants ?? [])
-  const shared = yield* Effect.forEach(classes, ({ directory }) => directory.store)
-  const directories = targetsOf((part) => part.kind === "store" && shared.includes(part.store))
   const nonTenants = targetsOf(({ kind }) => kind !== "tenants")
   const tenantStores = targetsOf(({ kind }) => kind === "tenants").filter((each) => !nonTenants.includes(each))
-  const others = [...nonTenants, ...tenantStores].filter((target) => !directories.includes(target))
+  const listings = yield* Effect.forEach(classes, (tenants) =>
+    Effect.map(tenants.directory.store, (store) => {
+      const target = targetsOf((part) => part.kind === "store" && part.store === store)[0]!
+      target.kept.push(tenants.directory.entries.name)
+      return Effect.suspend(() => tenants.list(target.markerVersion))
+    })
+  )
   yield* onBegin
   const steps = Effect.gen(function* () {
-    yield* run("close", others)
-    yield* run("fill", others)
-    for (const tenants of classes) yield* tenants.readDirectory
-    yield* run("close", directories)
-    yield* run("fill", directories)
+    yield* run("close", [...tenantStores, ...nonTenants])
+    yield* run("fill", [...tenantStores, ...nonTenants])
+    yield* Effect.all(listings)
     yield* run("open", nonTenants)
-    for (const tenants of classes) yield* tenants.list
     yield* run("open", tenantStores)
     for (const tenants of classes) yield* tenants.wake
   })

@@ -89,12 +89,14 @@ export class Directory<D> {
     )
   }
 
-  /**
-   * All entries, for the command line. After a restore that was killed, a stream would wait forever, while a single
-   * read fails. So a read comes first.
-   */
+  /** All entries, for the command line. It reads pages, because a stream would wait forever for a closed store. */
   get all(): Effect.Effect<ReadonlyArray<readonly [string, Entry]>, StoreError, D> {
-    return Effect.andThen(this.entries.has(""), Stream.runCollect(this.entries.stream()))
+    const read = (cursor: string | undefined) =>
+      Effect.map(
+        this.entries.page({ limit: 250, cursor }),
+        ({ entries, next }) => [entries, Option.fromUndefinedOr(next)] as const
+      )
+    return Stream.runCollect(Stream.paginate(undefined, read))
   }
 
   entryOf(name: string): Effect.Effect<Entry | undefined, StoreError, D> {

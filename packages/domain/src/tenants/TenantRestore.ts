@@ -1,12 +1,15 @@
 /**
  * Reconciles the tenants of a backup with their directory, for `application/restore.ts`. Tenants that were created
- * since the backup are preserved, and removed ones are not revived.
+ * since the backup are preserved, and removed ones are not revived. Only the directory's entries know of both, so the
+ * restore never deletes them, and can read them even after it was killed.
  */
 import * as Effect from "effect/Effect"
 import { isNoSuchTenant } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
+import type { Version } from "../core/commits/Version.ts"
+import { restoreMarker } from "../core/SystemKeys.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
-import { isRestoreNotComplete } from "../stm/store/restoreMarker.ts"
+import { ownMarkers } from "../stm/store/restoreMarker.ts"
 import { type Directory, type Entry, isRemoved } from "./Directory.ts"
 import { refuseIfOthers } from "./marker.ts"
 import type { TenantStores } from "./TenantStores.ts"
@@ -20,7 +23,7 @@ export class TenantRestore<D> {
   readonly directory: Directory<D>
   /** The tenants that have a file in the backup, but were removed since. */
   readonly removed = new Set<string>()
-  /** Whether the directory had no readable entries, and so no record of removals. */
+  /** Whether the directory had no entries, and so no record of removals. */
   wasEmpty = false
   private readonly stores: TenantStores<StoreError, never, D>
   /** The entries of the backup. The tenants that were ready have a file. */
@@ -33,27 +36,23 @@ export class TenantRestore<D> {
     this.saved = new Map(saved)
   }
 
-  static make<D>(stores: TenantStores<StoreError, never, D>, saved: Entries) {
+  static make = Effect.fnUntraced(function* <D>(stores: TenantStores<StoreError, never, D>, saved: Entries) {
     const self = new TenantRestore(stores, saved)
-    return Effect.map(self.readDirectory, () => {
-      self.wasEmpty = self.entries.size === 0
-      for (const [tenant, { state }] of self.saved)
-        if (state === "ready" && isRemoved(self.entries.get(tenant))) self.removed.add(tenant)
-      return self
-    })
-  }
+    const { engine } = yield* self.directory.store
+    const [marker] = (yield* engine.backend.read({ keys: [restoreMarker], ranges: [] })).cells
+    const entries = new Map(yield* self.despite(marker?.version, self.directory.all))
+    self.wasEmpty = entries.size === 0
+    for (const [tenant, { state }] of self.saved)
+      if (state === "ready" && isRemoved(entries.get(tenant))) self.removed.add(tenant)
+    return self
+  })
 
-  /**
-   * Remembers the present entries. Run it again just before the directory closes, because the application continues to
-   * create and remove tenants.
-   *
-   * After a restore that was killed, the directory is unreadable. It then counts as empty. Removed tenants still stay
-   * removed, because their own stores refuse the restore.
-   */
-  get readDirectory(): Effect.Effect<void, StoreError, D> {
-    return this.directory.all.pipe(
-      Effect.catchIf(isRestoreNotComplete, () => Effect.succeed([])),
-      Effect.map((all) => void (this.entries = new Map(all)))
+  /** Uses the directory while its store is closed by the marker of this version. */
+  private despite<A>(marker: Version | undefined, use: Effect.Effect<A, StoreError, D>) {
+    return Effect.acquireUseRelease(
+      Effect.map(this.directory.store, ({ engine }) => ownMarkers.set(engine, marker)),
+      () => use,
+      (engine) => Effect.sync(() => ownMarkers.set(engine, undefined))
     )
   }
 
@@ -69,19 +68,26 @@ export class TenantRestore<D> {
       .pipe(Effect.catchIf(isNoSuchTenant, () => Effect.sync(() => void this.removed.add(name))))
   }
 
-  /** Writes the entries into the restored directory. For an unfinished removal, `advance` adds the job that finishes it. */
-  get list(): Effect.Effect<void, StoreError, D> {
-    const { directory, entries } = this
-    for (const [tenant, entry] of this.saved) {
-      if (isRemoved(entries.get(tenant)) || (entry.state !== "ready" && entries.has(tenant))) continue
-      entries.set(tenant, this.removed.has(tenant) ? { ...entry, state: "removing" } : entry)
-    }
+  /**
+   * Adds the tenants of the backup to the closed directory. For an unfinished removal, `advance` adds the job that
+   * finishes it.
+   */
+  list(marker: Version): Effect.Effect<void, StoreError, D> {
+    const { directory } = this
     const write = ([tenant, entry]: readonly [string, Entry]) =>
       Effect.andThen(
         directory.entries.set(tenant, entry),
         entry.state === "ready" ? Effect.void : directory.advance(tenant, entry.state)
       )
-    return Effect.forEach(entries, write, inParallel)
+    const merge = Effect.flatMap(directory.all, (present) => {
+      const entries = (this.entries = new Map(present))
+      for (const [tenant, entry] of this.saved) {
+        if (isRemoved(entries.get(tenant)) || (entry.state !== "ready" && entries.has(tenant))) continue
+        entries.set(tenant, this.removed.has(tenant) ? { ...entry, state: "removing" } : entry)
+      }
+      return Effect.forEach(entries, write, inParallel)
+    })
+    return this.despite(marker, merge)
   }
 
   /** Wakes each tenant once, because the wake-ups were backed up at another moment than the tenants' jobs. */

@@ -102,9 +102,10 @@ it("restore refuses another tenant's store, keeps a tenant created meanwhile, an
       yield* write("globex", "tuesday")
       instead.set("acme", backend("globex"))
       expect((yield* weft("restore", at("monday"), "--replace")).errors).toContain('belongs to the tenant "globex"')
+      const createLate = yield* Effect.cached(write("late", "tuesday"))
       instead.set(
         "acme",
-        Layer.tap(backend("acme"), () => write("late", "tuesday"))
+        Layer.tap(backend("acme"), () => createLate)
       )
       expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
       instead.clear()
@@ -113,7 +114,7 @@ it("restore refuses another tenant's store, keeps a tenant created meanwhile, an
       yield* script(Operation.make(Shared, "kill", (tx) => tx.set(restoreMarker, fromCounter(1))))
       expect((yield* weft("problems")).printed).toContain("is being restored")
       expect((yield* weft("restore", at("monday"), "--replace")).exitCode).toBe(0)
-      expect(yield* notes).toEqual(["acme: monday"])
+      expect(yield* notes).toEqual(["acme: monday", "globex: tuesday", "late: tuesday"])
     })
   ))
 

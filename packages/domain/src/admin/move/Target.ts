@@ -107,7 +107,7 @@ export class Target {
       // With the new epoch, each copied cell gets a higher version than any in the old location. Otherwise a version
       // that a user has saved there could match a different value here.
       yield* this.raiseEpoch(Math.max(source.version, this.version))
-      for (const range of deletedRanges) yield* this.clear(range)
+      for (const range of deletedRanges()) yield* this.clear(range)
     })
   }
 
