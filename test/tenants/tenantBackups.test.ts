@@ -18,6 +18,7 @@ import { DRef, Store, type StoreError, Tx } from "../../packages/domain/src/inde
 import * as Operation from "../../packages/domain/src/stm/operations/Operation.ts"
 import { importingValue } from "../../packages/domain/src/stm/store/restoreMarker.ts"
 import { Directory } from "../../packages/domain/src/tenants/Directory.ts"
+import { directorySchemas } from "../../packages/domain/src/tenants/marker.ts"
 import { TenantStores } from "../../packages/domain/src/tenants/TenantStores.ts"
 import { keysIn, Shared } from "../../packages/domain/test/support/tenantSuite.ts"
 import { TappedStores } from "../../packages/domain/test/tenants/TappedStores.ts"
@@ -180,6 +181,17 @@ test("a restore after a killed import keeps the newer tenants, however many", fu
   yield* load()
   expect(yield* states).toHaveLength(251)
   expect(yield* script(directory.entries.size)).toBe(251)
+})
+
+test("a restore replaces a directory that a killed restore of its store has half deleted", function* (tools) {
+  const { load, notes, save, script, write } = tools
+  yield* Effect.all([write("a", "monday"), save])
+  const kill = Operation.make(Shared, "kill", (tx) => {
+    tx.set(restoreMarker, fromCounter(1))
+    tx.deleteRange(directorySchemas.start, directorySchemas.end)
+  })
+  yield* Effect.all([script(kill), load()])
+  expect(yield* notes).toEqual(["monday"])
 })
 
 test("a restore replaces a tenant of the same name, and the data in the shared store", function* (tools) {

@@ -101,7 +101,7 @@ export const restore = Effect.fnUntraced(function* <D>(
   const listings = yield* Effect.forEach(classes, (tenants) =>
     Effect.map(tenants.directory.store, (store) => {
       const target = targetsOf((part) => part.kind === "store" && part.store === store)[0]!
-      target.kept.push(tenants.directory.entries.name)
+      target.kept.push(...tenants.kept)
       return Effect.suspend(() => tenants.list(target.markerVersion))
     })
   )

@@ -25,6 +25,8 @@ export class TenantRestore<D> {
   readonly removed = new Set<string>()
   /** Whether the directory had no entries, and so no record of removals. */
   wasEmpty = false
+  /** The collections that the restore must leave as they are. */
+  kept: ReadonlyArray<string>
   private readonly stores: TenantStores<StoreError, never, D>
   /** The entries of the backup. The tenants that were ready have a file. */
   private readonly saved: ReadonlyMap<string, Entry>
@@ -33,6 +35,7 @@ export class TenantRestore<D> {
   private constructor(stores: TenantStores<StoreError, never, D>, saved: Entries) {
     this.stores = stores
     this.directory = stores.directory
+    this.kept = [stores.directory.entries.name]
     this.saved = new Map(saved)
   }
 
@@ -40,7 +43,13 @@ export class TenantRestore<D> {
     const self = new TenantRestore(stores, saved)
     const { engine } = yield* self.directory.store
     const [marker] = (yield* engine.backend.read({ keys: [restoreMarker], ranges: [] })).cells
-    const entries = new Map(yield* self.despite(marker?.version, self.directory.all))
+    // A killed restore of only this store may have left entries without their schema. The backup then replaces them.
+    const read = Effect.catchIf(
+      self.despite(marker?.version, self.directory.all),
+      ({ reason }) => marker !== undefined && reason._tag === "Corrupt",
+      () => Effect.sync(() => (self.kept = []))
+    )
+    const entries = new Map(yield* read)
     self.wasEmpty = entries.size === 0
     for (const [tenant, { state }] of self.saved)
       if (state === "ready" && isRemoved(entries.get(tenant))) self.removed.add(tenant)

@@ -39,7 +39,7 @@ export const sayLeftOut = Effect.fnUntraced(function* (advice: string, isFirstLo
 
 /**
  * Names the classes that a store of a module knows of, but the module does not export. `directories` has the names of
- * the directories that it does export. A store that can't be read is reported by the command itself.
+ * the directories that it does export.
  */
 export const sayNotExported = Effect.fnUntraced(function* (
   { engine }: Store.Shape,
@@ -52,4 +52,4 @@ export const sayNotExported = Effect.fnUntraced(function* (
   const other = names.find((name) => !directories.some((each) => `${name}/`.startsWith(`${each}/`)))
   if (other !== undefined) yield* Console.error(`Left out: the tenants in ${other}. Export their class.`)
   if (cells[0] !== undefined && !hasPartitions) yield* Console.error("Left out: the partitions. Export their class.")
-}, Effect.ignore)
+})

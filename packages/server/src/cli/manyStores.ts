@@ -146,7 +146,8 @@ export const onApplication = Effect.fnUntraced(
         yield* Console.error("Left out: the default store, if the application has one. `stores` does not provide it.")
     }
     const directories = tenants.map(({ directory }) => directory.entries.name)
-    const say = (store: Store.Shape) => sayNotExported(store, directories, partitions.length > 0)
+    // The command itself reports a store that can't be read.
+    const say = (store: Store.Shape) => Effect.ignore(sayNotExported(store, directories, partitions.length > 0))
     yield* Effect.forEach(stores.values(), say, { concurrency: "unbounded" })
     for (const name of unlistedTenants)
       yield* Console.error(`Left out: the tenants ${JSON.stringify(name)}, because no directory lists them.`)
