@@ -111,4 +111,5 @@ export class Target {
   }
 }
 
-const notEmpty = "It is not empty. Nothing was changed. To replace the contents of all stores, add --replace"
+const notEmpty =
+  "It is not empty. Nothing was changed. Check that the module has the right URL for each store. To replace the contents of all of them, add --replace"
