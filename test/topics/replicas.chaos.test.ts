@@ -15,7 +15,7 @@ const news = DTopic.make("news", { value: Schema.String })
 
 const startReplica = Effect.fnUntraced(function* (store: string, diary: string, name: string) {
   const options = { execArgv: ["--no-warnings"], silent: true }
-  const child = fork(path.join(import.meta.dirname, "replica.ts"), [store, diary, name], options)
+  const child = fork(path.join(import.meta.dirname, "replicaWorker.ts"), [store, diary, name], options)
   yield* Effect.addFinalizer(() => kill(child))
   const replica = { child, output: "" }
   for (const stream of [child.stdout!, child.stderr!]) stream.on("data", (text) => (replica.output += text))

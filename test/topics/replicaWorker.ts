@@ -1,4 +1,4 @@
-/** A replica of `replicas.chaos.test.ts`: `replica.ts STORE DIARY NAME`. It stops gracefully at SIGTERM. */
+/** A replica of `replicas.chaos.test.ts`: `replicaWorker.ts STORE DIARY NAME`. It stops gracefully at SIGTERM. */
 import * as fs from "node:fs"
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import { Effect, Schema } from "effect"
