@@ -499,7 +499,8 @@ describe("a closed tenant", () => {
         const { seen, web } = yield* start(fleet, workers.worker)
         yield* web.use("a", Effect.andThen(stop, jobs.repeat("tick", "5 minutes", 0, { overlap })))
         yield* Effect.sleep("901 seconds")
-        expect([(yield* web.use("a", jobs.counts)).waiting, seen.openings.length]).toEqual([count, count])
+        // `counts` would also count the due schedule, whose occurrence is about to be skipped.
+        expect([(yield* web.use("a", jobs.list("waiting"))).length, seen.openings.length]).toEqual([count, count])
       })
 
   test("retries `onDead` while its queue is paused", function* (fleet) {

@@ -634,7 +634,8 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   ) => Effect.Effect<ReadonlyArray<Child<B>>, StoreError, R>
   /**
    * Returns how many jobs are in each state. A delayed job that is due counts as `waiting`, even if no worker runs. A
-   * due schedule adds 1 to `waiting`, and stays `delayed`. A transaction that waits for a count wakes when a job is due.
+   * due schedule adds 1 to `waiting`, whatever its `overlap`, and stays `delayed`. A transaction that waits for a count
+   * wakes when a job is due.
    *
    * Only the first 100 due jobs count so. Above that, `waiting` is a lower bound until a worker runs. Until then, `get`,
    * `list` and the bulk actions treat all due jobs as `delayed`. A worker may then find one blocked by its group.
