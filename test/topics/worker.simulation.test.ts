@@ -114,6 +114,10 @@ describe.each(sides)("a worker %s", (side) => {
     yield* Effect.andThen(Effect.delay(second.stop, "1 second"), site.publish(3))
     yield* Effect.sleep("20 seconds")
     expect(diary.begun).toEqual(["a 1", "b 1", "b 2", "a 3"])
+    // The graceful stop of the second worker adds no such line.
+    expect(site.logs.filter((line) => line.includes("no heartbeat"))).toEqual([
+      expect.stringContaining('Subscription "mail" of topic "news": the process of a worker ended')
+    ])
   })
 
   test("reads no further message once an administrator has freed its lock", function* (site, diary) {

@@ -7,6 +7,7 @@
  */
 import * as Schema from "effect/Schema"
 import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
+import { isOfSubscription, warnOfDeadWorker } from "../collections/topic/deadWorkers.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as LockCells from "../../core/locks/LockCells.ts"
@@ -98,8 +99,10 @@ const kinds: Kinds = {
       upgrades: Schema.optional(StoredKey)
     }),
     prefixes: ({ nodes, tree }) => LockCells.ticketPrefixesOf(tree, nodes),
-    run: (tx, { nodes, tree }, key) =>
-      LockCells.ticketKeys(tree, nodes, LockCells.stampOf(key)).forEach((ticket) => tx.delete(ticket))
+    run: (tx, action, key) => {
+      for (const ticket of LockCells.ticketKeys(action.tree, action.nodes, LockCells.stampOf(key))) tx.delete(ticket)
+      if (isOfSubscription(action) && !isPlanned(tx, key)) tx.onCommit({ effect: warnOfDeadWorker(action) })
+    }
   },
   // Deletes one ticket from a wait queue.
   ticket: {
