@@ -6,7 +6,7 @@ import { Cause, Effect, type Exit, Queue, Schedule, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, StoreError } from "@weft/domain"
 import { Api } from "@weft/server"
-import { leaseSchemas } from "../../packages/server/src/collections/exchanges.ts"
+import { leaseSchemas } from "../../packages/server/src/collections/leases/exchanges.ts"
 import type { Step } from "../outages/table.ts"
 import {
   BadUrl,

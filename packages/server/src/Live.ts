@@ -16,7 +16,7 @@ import type { LiveClient } from "./client/live/LiveTypes.ts"
 import { connectionsIn, apisOf } from "./client/ownConnection.ts"
 import { shown } from "./client/apiIdentity.ts"
 import { currentRemote, type Remote } from "./client/Remote.ts"
-import type { RemoteQuery } from "./collections/query.ts"
+import type { RemoteQuery } from "./collections/functions/query.ts"
 
 export type { LiveClient, LiveQuery, Snapshot } from "./client/live/LiveTypes.ts"
 

@@ -15,7 +15,7 @@ import * as AtomRegistry from "effect/reactivity/AtomRegistry"
 import { checkOptions } from "@weft/domain/internal/client"
 import { copyOf } from "../client/calls/copyOf.ts"
 import type { Remote } from "../client/Remote.ts"
-import type { CallOptions } from "../collections/serverFunction.ts"
+import type { CallOptions } from "../collections/functions/serverFunction.ts"
 import { offerOutcome } from "./ownOutcome.ts"
 import type { Client, Result, Updates, View } from "./view.ts"
 

@@ -29,7 +29,7 @@ const changes: Readonly<Record<string, ReadonlyArray<readonly [find: RegExp, rep
     [/(payload = \{ requests: requests)/, "$1.map((each) => ({ ...each, urgency: 3 }))"],
     [/    outcome: \(id\) => (.*)"Store\.outcome", \{ id \}(.*)/, '$&,\n    describe: $1"Store.describe", undefined$2']
   ],
-  "collections/map.ts": [
+  "collections/data/map.ts": [
     [/const at = \{ key: k,/, "const at = { urgency: Schema.Number, key: k,"],
     [/    has: (\w+)\("read", \{ key: k \}/, '    describe: $1("write", {}, Schema.Void, () => Effect.void),\n$&'],
     [/(send\("set", \{ key, value) \}/, "$1, urgency: 3 }"],

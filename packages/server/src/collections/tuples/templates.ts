@@ -13,7 +13,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { fromData, toData } from "@weft/tuplespace/internal/client"
 import { wire, type Wire } from "../../protocol/Wire.ts"
 import type { Call, ServerCall } from "../Kind.ts"
-import { decodeReportingDropped, wouldDrop } from "../sentFields.ts"
+import { decodeReportingDropped, wouldDrop } from "../writes/sentFields.ts"
 import type { ClockSkew } from "../../protocol/protocolError.ts"
 
 export const templateField = { template: Schema.String }

@@ -1,6 +1,6 @@
 /**
  * The refusal by which a server makes sure that a write loses nothing if its client has other Schemas
- * (`collections/readFirst.ts`, `serve/schemas/ClientSchemas.ts`).
+ * (`collections/writes/readFirst.ts`, `serve/schemas/ClientSchemas.ts`).
  */
 import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"

@@ -1,4 +1,4 @@
-/** Runs the calls of a batch (`collections/batches.ts`) in one transaction, in their order. */
+/** Runs the calls of a batch (`collections/batches/batches.ts`) in one transaction, in their order. */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
@@ -20,7 +20,7 @@ import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import { Operation, type StoreKey } from "@weft/domain/unstable"
 import type { Call, ServerCall } from "../../collections/Kind.ts"
-import { checkedPayload, refusalOf } from "../../collections/sentFields.ts"
+import { checkedPayload, refusalOf } from "../../collections/writes/sentFields.ts"
 import {
   absent,
   batchFields,
@@ -29,7 +29,7 @@ import {
   batchRefused,
   maxBatchLength,
   Texts
-} from "../../collections/batches.ts"
+} from "../../collections/batches/batches.ts"
 import { structOf } from "../../protocol/calls/payloads.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { finalErrorOf } from "./outcomes.ts"

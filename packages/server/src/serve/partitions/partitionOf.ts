@@ -6,7 +6,7 @@ import { indexOf } from "@weft/domain/Partitions"
 import type { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import type { PartitionRef } from "../../collections/Kind.ts"
-import type { Partition } from "../../collections/serverFunction.ts"
+import type { Partition } from "../../collections/functions/serverFunction.ts"
 
 /** Returns the services of the partitions in which the functions and queries of an API run. */
 export const partitionSetsOf = (collections: Readonly<Record<string, any>>): ReadonlyArray<Partition<unknown>["of"]> =>

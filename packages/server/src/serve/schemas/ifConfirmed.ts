@@ -1,8 +1,8 @@
-/** The server's side of `collections/readFirst.ts`: commits a write only if its client can read the result. */
+/** The server's side of `collections/writes/readFirst.ts`: commits a write only if its client can read the result. */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
-import { isUnchangedFrom } from "../../collections/nondeterministic.ts"
+import { isUnchangedFrom } from "../../collections/writes/nondeterministic.ts"
 import type { Part, ServerCall } from "../../collections/Kind.ts"
 import { Unconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"

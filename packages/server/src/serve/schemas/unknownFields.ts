@@ -1,7 +1,7 @@
 /**
  * Keeps an older client from losing fields that only the server knows. The client reads a value without them, so its
  * write would remove them. The server therefore merges the write with the stored value. Its own handle then does the
- * same for the fields of a release that is newer still. `collections/sentFields.ts` has the opposite case.
+ * same for the fields of a release that is newer still. `collections/writes/sentFields.ts` has the opposite case.
  */
 import * as Effect from "effect/Effect"
 import { format } from "effect/Formatter"

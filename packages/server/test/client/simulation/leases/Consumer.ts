@@ -2,7 +2,7 @@
 import { Effect, Exit, Fiber, FiberSet, type Latch } from "effect"
 import { any } from "@weft/tuplespace/TupleSpace"
 import type { Remote } from "../../../../src/Collections.ts"
-import type { RemoteRun } from "../../../../src/collections/jobs.ts"
+import type { RemoteRun } from "../../../../src/collections/jobs/jobs.ts"
 import type * as ServerFunction from "../../../../src/ServerFunction.ts"
 import type { Host } from "../Host.ts"
 import { outcomeOf } from "../User.ts"

@@ -16,14 +16,14 @@ import type { Delivery, DQueue, Undelivered } from "@weft/domain/DQueue"
 import type { QueueForClients } from "@weft/domain/internal"
 import { isTooLarge } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { OwnConnection } from "../client/ownConnection.ts"
-import type { Remote } from "../client/Remote.ts"
-import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import { deadLetterFields, deadLetterMethods, deadLetterTable } from "./deadLetters.ts"
-import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "./exchanges.ts"
-import { limitField, optionsOf, requeueCall } from "./fields.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import type { OwnConnection } from "../../client/ownConnection.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import { deadLetterFields, deadLetterMethods, deadLetterTable } from "../leases/deadLetters.ts"
+import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leases/exchanges.ts"
+import { limitField, optionsOf, requeueCall } from "../fields.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 import {
   deliveryOf,
   Dropped,
@@ -32,10 +32,10 @@ import {
   remoteHandlers,
   runRemoteWorker,
   type WithLease
-} from "./leases.ts"
-import { retryDelayedMethod, retryDelayedTable } from "./retryDelayed.ts"
-import { SchemaDigest } from "./SchemaDigest.ts"
-import { allValues, readFirst, upTo } from "./readFirst.ts"
+} from "../leases/leases.ts"
+import { retryDelayedMethod, retryDelayedTable } from "../leases/retryDelayed.ts"
+import { SchemaDigest } from "../leases/SchemaDigest.ts"
+import { allValues, readFirst, upTo } from "../writes/readFirst.ts"
 import {
   asHandler,
   callSite,
@@ -45,7 +45,7 @@ import {
   type RetryPage,
   withGraceOf
 } from "@weft/domain/internal/client"
-import { beginWait, retryEachTransaction, stepsOfStream } from "../client/outageRetries.ts"
+import { beginWait, retryEachTransaction, stepsOfStream } from "../../client/outageRetries.ts"
 
 /** Converts options from the wire to `PriorityOptions`. */
 const toOfferOptions = (payload: Parameters<typeof optionsOf>[0] & { readonly priority?: number | undefined }) => ({

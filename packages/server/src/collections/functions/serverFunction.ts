@@ -12,19 +12,19 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { contentText, requireKnownOptions, type SchemaHint } from "@weft/domain/internal/client"
 import type * as Tx from "@weft/domain/Tx"
-import { retryEachTransaction } from "../client/outageRetries.ts"
-import type { Remote } from "../client/Remote.ts"
-import { signatureOf } from "../protocol/calls/signatures.ts"
-import { wire, type Wire } from "../protocol/Wire.ts"
-import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "./Kind.ts"
-import { compareCall } from "./signatureTable.ts"
+import { retryEachTransaction } from "../../client/outageRetries.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { signatureOf } from "../../protocol/calls/signatures.ts"
+import { wire, type Wire } from "../../protocol/Wire.ts"
+import { type Call, type Stub, kind, type KindTypes, type Member, type Table, type Types } from "../Kind.ts"
+import { compareCall } from "../signatureTable.ts"
 import {
   argumentsOf,
   fieldsOf,
   type Payload,
   type PayloadOption,
   type PayloadType
-} from "../protocol/calls/payloads.ts"
+} from "../../protocol/calls/payloads.ts"
 
 type KeyOfUser = Effect.Effect<PartitionKey, StoreError>
 

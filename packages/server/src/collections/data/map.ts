@@ -14,7 +14,7 @@ import * as Struct from "effect/Struct"
 import type { DMap, MapIndex, MapTotal, SetOptions, UniqueIndex } from "@weft/domain/DMap"
 import { boundFields, failIfMissing, unlessUndefined } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
+import type { Remote } from "../../client/Remote.ts"
 import {
   changeOf,
   followedIndexOf,
@@ -24,9 +24,9 @@ import {
   timeToLive,
   wire,
   type Wire
-} from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import * as Fields from "./fields.ts"
+} from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import * as Fields from "../fields.ts"
 import {
   type Stub,
   batched,
@@ -41,11 +41,11 @@ import {
   signed,
   type Table,
   type Types
-} from "./Kind.ts"
+} from "../Kind.ts"
 import { rangeReadsHandle, rangeReadsTable } from "./rangeReads.ts"
-import { oneValue, optionalValue, readFirst } from "./readFirst.ts"
+import { oneValue, optionalValue, readFirst } from "../writes/readFirst.ts"
 import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
-import { retryUntilWritten } from "./retryUntilWritten.ts"
+import { retryUntilWritten } from "../writes/retryUntilWritten.ts"
 
 /** The operations that replace a value, or remove one that the client has read. */
 const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {

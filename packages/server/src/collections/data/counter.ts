@@ -3,10 +3,10 @@
  */
 import * as Schema from "effect/Schema"
 import type { DCounter } from "@weft/domain/DCounter"
-import type { Remote } from "../client/Remote.ts"
-import { changeOf } from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { changeOf } from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 
 const counterTable = (h: DCounter<any>) => ({
   get: rpc("read", {}, Schema.Number, () => h.get, batched),

@@ -14,8 +14,8 @@ import {
   requireKnownOptions,
   withoutPause
 } from "@weft/domain/internal/client"
-import type { Remote } from "../client/Remote.ts"
-import { type Stub, rpc } from "./Kind.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { type Stub, rpc } from "../Kind.ts"
 
 const optionalOrNull = <S extends Schema.Constraint>(schema: S) => Schema.optional(Schema.NullOr(schema))
 

@@ -14,10 +14,10 @@ import { JsonCodec } from "@weft/domain/internal"
 import { unlessWriteOnly } from "@weft/domain/internal/client"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { StoreError } from "@weft/domain/StoreError"
-import { isEncoded, UnencodablePayload } from "../client/calls/fixedPayload.ts"
-import { outdated } from "../protocol/calls/signatures.ts"
-import { argumentsOf, fieldsOf, type Payload } from "../protocol/calls/payloads.ts"
-import { catchDecoderDefect } from "../protocol/decoderDefects.ts"
+import { isEncoded, UnencodablePayload } from "../../client/calls/fixedPayload.ts"
+import { outdated } from "../../protocol/calls/signatures.ts"
+import { argumentsOf, fieldsOf, type Payload } from "../../protocol/calls/payloads.ts"
+import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
 
 /** Returns the path of a field that `sent` has, and `kept` lacks. */
 const firstDropped = (sent: unknown, kept: unknown): string | undefined => {

@@ -5,10 +5,10 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DBytes } from "@weft/domain/DBytes"
 import { requireKnownOptions } from "@weft/domain/internal/client"
-import type { Remote } from "../client/Remote.ts"
-import { changeOf, omittable } from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { changeOf, omittable } from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 
 const bytesTable = (h: DBytes<any>) => {
   const bytes = Schema.Uint8ArrayFromBase64

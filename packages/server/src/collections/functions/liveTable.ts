@@ -4,9 +4,9 @@
  * queries.
  */
 import * as Schema from "effect/Schema"
-import { Change, Frame, liveTag, Opening } from "../protocol/live/liveFrames.ts"
-import { feed, type Member, rpc } from "./Kind.ts"
-import { keepAlive } from "./locks/sessionTable.ts"
+import { Change, Frame, liveTag, Opening } from "../../protocol/live/liveFrames.ts"
+import { feed, type Member, rpc } from "../Kind.ts"
+import { keepAlive } from "../locks/sessionTable.ts"
 
 type Members = ReadonlyArray<readonly [tag: string, member: Member]>
 

@@ -8,10 +8,10 @@ import * as Schema from "effect/Schema"
 import type { MapIndex, RangeReads } from "@weft/domain/DMap"
 import { undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
-import { defectAsIssue } from "../protocol/decoderDefects.ts"
-import { omittable, rangeOf, type Wire } from "../protocol/Wire.ts"
-import { feed, rpc, type Stub } from "./Kind.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { defectAsIssue } from "../../protocol/decoderDefects.ts"
+import { omittable, rangeOf, type Wire } from "../../protocol/Wire.ts"
+import { feed, rpc, type Stub } from "../Kind.ts"
 
 type Reads<I, K, V, R> = RangeReads<I, K, V, R> & Pick<MapIndex<I, K, V, R>, "results">
 

@@ -9,13 +9,22 @@ import * as Schema from "effect/Schema"
 import type { SetOptions } from "@weft/domain/DMap"
 import type { DRef } from "@weft/domain/DRef"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
-import { changeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import { Expected, onlyIf, optionsOf, Version } from "./fields.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type ServerCall, signed, type Types } from "./Kind.ts"
-import { oneValue, readFirst } from "./readFirst.ts"
-import { retryUntilWritten } from "./retryUntilWritten.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { changeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import { Expected, onlyIf, optionsOf, Version } from "../fields.ts"
+import {
+  type Stub,
+  batched,
+  collectionKind,
+  type KindTypes,
+  rpc,
+  type ServerCall,
+  signed,
+  type Types
+} from "../Kind.ts"
+import { oneValue, readFirst } from "../writes/readFirst.ts"
+import { retryUntilWritten } from "../writes/retryUntilWritten.ts"
 
 const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
   const keep = <B>(

@@ -10,8 +10,8 @@ import * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
-import { checkedPayload } from "./sentFields.ts"
-import { failuresOf } from "../protocol/protocolError.ts"
+import { checkedPayload } from "../writes/sentFields.ts"
+import { failuresOf } from "../../protocol/protocolError.ts"
 
 /** The RPC tags of an API's members contain a dot, so none collides with this one. */
 export const batchTag = "batch"

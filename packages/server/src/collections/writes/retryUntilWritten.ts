@@ -14,9 +14,9 @@ import * as Random from "effect/Random"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import { isOutage, overloaded } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { OwnConnection } from "../client/ownConnection.ts"
-import type { Remote, RemoteShape } from "../client/Remote.ts"
-import type { Stub } from "./Kind.ts"
+import type { OwnConnection } from "../../client/ownConnection.ts"
+import type { Remote, RemoteShape } from "../../client/Remote.ts"
+import type { Stub } from "../Kind.ts"
 
 /** Maximum number of attempts of one operation. */
 const maxSwapAttempts = 1_000

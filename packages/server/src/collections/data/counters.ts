@@ -4,10 +4,10 @@
  */
 import * as Schema from "effect/Schema"
 import type { ByKey } from "@weft/domain/DCounter"
-import type { Remote } from "../client/Remote.ts"
-import { omittable, rangeOf, timeToLive, wire, type Wire } from "../protocol/Wire.ts"
-import { optionsOf } from "./fields.ts"
-import { type Stub, batched, batchedByKey, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { omittable, rangeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
+import { optionsOf } from "../fields.ts"
+import { type Stub, batched, batchedByKey, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 
 const countersTable = <K>(h: ByKey<K, any>, key: Wire<K>) => {
   const addition = { key, delta: Schema.Number, ...timeToLive }

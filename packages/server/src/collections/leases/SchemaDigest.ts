@@ -7,8 +7,8 @@ import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import { retryUnreadableMillis } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
-import { steadyMillis } from "../client/callTimeouts.ts"
-import { signatureOf } from "../protocol/calls/signatures.ts"
+import { steadyMillis } from "../../client/callTimeouts.ts"
+import { signatureOf } from "../../protocol/calls/signatures.ts"
 
 /** The least time between two warnings, in milliseconds. */
 const warningIntervalMillis = 10_000

@@ -23,12 +23,12 @@ import {
 } from "@weft/domain/internal/client"
 import { isTransient, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
-import { copyOf } from "../client/calls/copyOf.ts"
-import { catchDecoderDefect } from "../protocol/decoderDefects.ts"
-import { unreadableValue } from "../protocol/protocolError.ts"
-import { omittable, wire, type Wire } from "../protocol/Wire.ts"
-import type { Call, ServerCall } from "./Kind.ts"
-import { RequestId } from "./locks/fields.ts"
+import { copyOf } from "../../client/calls/copyOf.ts"
+import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
+import { unreadableValue } from "../../protocol/protocolError.ts"
+import { omittable, wire, type Wire } from "../../protocol/Wire.ts"
+import type { Call, ServerCall } from "../Kind.ts"
+import { RequestId } from "../locks/fields.ts"
 
 /** The maximum number of ends, and of takes, in one exchange. */
 export const maxExchangeItems = 128

@@ -8,10 +8,10 @@ import type { DQueue } from "@weft/domain/DQueue"
 import type { DeadLetterPage } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { requireKnownOptions, withOptionalSelection } from "@weft/domain/internal/client"
-import type { Remote } from "../client/Remote.ts"
-import { omittable, StampWire, type Wire } from "../protocol/Wire.ts"
-import { limitField } from "./fields.ts"
-import { rpc, type Stub } from "./Kind.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { omittable, StampWire, type Wire } from "../../protocol/Wire.ts"
+import { limitField } from "../fields.ts"
+import { rpc, type Stub } from "../Kind.ts"
 
 /** The methods of a queue or a space, which lists its dead letters as `L`. */
 interface DeadLetterMethods<L, R> extends Pick<DQueue<unknown, R>, "retryDeadLetters" | "removeDeadLetters"> {

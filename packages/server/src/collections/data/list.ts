@@ -3,11 +3,11 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DList } from "@weft/domain/DList"
 import { requireKnownOptions } from "@weft/domain/internal/client"
-import type { Remote } from "../client/Remote.ts"
-import { changeOf, omittable, wire, type Wire } from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "./Kind.ts"
-import { optionalValue, readFirst } from "./readFirst.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { changeOf, omittable, wire, type Wire } from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { optionalValue, readFirst } from "../writes/readFirst.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const at = { index: Schema.Int }

@@ -56,17 +56,17 @@ import {
 } from "@weft/domain/internal/client"
 import type { BulkActions, JobsForClients, LeasedJob } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { ClientSession } from "../client/ClientSession.ts"
-import { outsideRemoteLocks } from "../client/fences.ts"
-import { beginWait } from "../client/outageRetries.ts"
-import type { Remote } from "../client/Remote.ts"
-import { Gap, omittable, wire } from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "./exchanges.ts"
-import { limitField } from "./fields.ts"
+import type { ClientSession } from "../../client/ClientSession.ts"
+import { outsideRemoteLocks } from "../../client/fences.ts"
+import { beginWait } from "../../client/outageRetries.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { Gap, omittable, wire } from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leases/exchanges.ts"
+import { limitField } from "../fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
-import { addingHandle, addingTable } from "./jobs/adding.ts"
-import { bulkHandle, bulkTable, sentCriteria } from "./jobs/bulk.ts"
+import { addingHandle, addingTable } from "./adding.ts"
+import { bulkHandle, bulkTable, sentCriteria } from "./bulk.ts"
 import {
   type Stub,
   batched,
@@ -77,7 +77,7 @@ import {
   type ServerCall,
   signed,
   type Types
-} from "./Kind.ts"
+} from "../Kind.ts"
 import {
   connectionStateOf,
   Dropped,
@@ -87,8 +87,8 @@ import {
   remoteHandlers,
   slotLeases,
   type WithLease
-} from "./leases.ts"
-import { SchemaDigest } from "./SchemaDigest.ts"
+} from "../leases/leases.ts"
+import { SchemaDigest } from "../leases/SchemaDigest.ts"
 
 const ChildPage = Schema.Struct({
   after: Schema.optional(Schema.Struct({ index: Schema.Number })),

@@ -6,10 +6,10 @@
 import * as Schema from "effect/Schema"
 import type { DMap } from "@weft/domain/DMap"
 import { ifBounded, removeByIndex, removeFirstByIndex } from "@weft/domain/internal/client"
-import { inSteps } from "../client/calls/HeldWrites.ts"
-import type { Remote } from "../client/Remote.ts"
-import { rangeOf, type Wire } from "../protocol/Wire.ts"
-import { rpc, type Stub } from "./Kind.ts"
+import { inSteps } from "../../client/calls/HeldWrites.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { rangeOf, type Wire } from "../../protocol/Wire.ts"
+import { rpc, type Stub } from "../Kind.ts"
 
 type Sources<I, K> = Parameters<typeof removeFirstByIndex<I, K, any>>
 

@@ -15,17 +15,26 @@ import { JsonCodec } from "@weft/domain/internal"
 import { docChildOf, noSuchDocChild, onRealTimers } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { Remote } from "../client/Remote.ts"
-import { catchDecoderDefect } from "../protocol/decoderDefects.ts"
-import { unreadableValue } from "../protocol/protocolError.ts"
-import { changeOf, wire } from "../protocol/Wire.ts"
-import { changesFeed, withoutStart } from "./changes.ts"
-import { onlyIf } from "./fields.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type ServerCall, signed, type Types } from "./Kind.ts"
-import { isUnchangedFrom } from "./nondeterministic.ts"
-import { readFirst } from "./readFirst.ts"
-import { retryUntilWritten } from "./retryUntilWritten.ts"
-import { decodeReportingDropped, wouldDrop } from "./sentFields.ts"
+import type { Remote } from "../../client/Remote.ts"
+import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
+import { unreadableValue } from "../../protocol/protocolError.ts"
+import { changeOf, wire } from "../../protocol/Wire.ts"
+import { changesFeed, withoutStart } from "../changes.ts"
+import { onlyIf } from "../fields.ts"
+import {
+  type Stub,
+  batched,
+  collectionKind,
+  type KindTypes,
+  rpc,
+  type ServerCall,
+  signed,
+  type Types
+} from "../Kind.ts"
+import { isUnchangedFrom } from "../writes/nondeterministic.ts"
+import { readFirst } from "../writes/readFirst.ts"
+import { retryUntilWritten } from "../writes/retryUntilWritten.ts"
+import { decodeReportingDropped, wouldDrop } from "../writes/sentFields.ts"
 
 type Path = ReadonlyArray<string>
 type AnyDoc = DDoc<any, any>

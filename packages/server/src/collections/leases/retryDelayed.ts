@@ -4,9 +4,9 @@
  */
 import * as Schema from "effect/Schema"
 import { retryInPages, type RetryPage } from "@weft/domain/internal/client"
-import { inSteps } from "../client/calls/HeldWrites.ts"
-import { omittable } from "../protocol/Wire.ts"
-import { rpc, type Stub } from "./Kind.ts"
+import { inSteps } from "../../client/calls/HeldWrites.ts"
+import { omittable } from "../../protocol/Wire.ts"
+import { rpc, type Stub } from "../Kind.ts"
 
 /** Each character of a key stands for a byte. */
 const Cursor = Schema.Struct({ after: Schema.String.check(Schema.isPattern(/^[^\u0100-\uffff]*$/)), began: Schema.Int })
