@@ -182,7 +182,7 @@ const onlySharedParts: Ban = {
 /** The files outside `stm/` that take part in a transaction through its hooks, or run attempts. */
 const participants = [
   "data/collections/View.ts",
-  "data/collections/map/buildThenRestart.ts",
+  "data/collections/map/indexes/buildThenRestart.ts",
   "data/expiry/{FutureTimes,renewals,scheduleEviction}.ts",
   "effect/internal/TakenTokens.ts",
   "work/jobs/inbox/InboxProbe.ts"

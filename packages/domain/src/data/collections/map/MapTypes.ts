@@ -13,7 +13,7 @@ import type { Bounds, Range } from "../../schema/KeyRange.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Change, Difference, Followed, Options as ChangesOptions, Snapshot } from "../base/Changes.ts"
 import type { SetOptions } from "../base/Collection.ts"
-import type { FieldName, IndexKey } from "./fieldKeys.ts"
+import type { FieldName, IndexKey } from "./indexes/fieldKeys.ts"
 import type { KeyNotFound } from "./KeyNotFound.ts"
 
 /** A value and the version of the commit that wrote it. Pass the version to `compareAndSet`. */

@@ -1,0 +1,117 @@
+/**
+ * Computes the fingerprint of an index: a hash of the code that decides its cells. That code is the index's functions
+ * `of` and `sum`, the map's migrations, and the defaults in its Schema. A new fingerprint starts a verification
+ * (`indexVerification.ts`).
+ *
+ * A default decides the index keys of the entries that don't store its field. So a default is part of the fingerprint
+ * only if a stored Schema may lack that field. The same code can therefore have another fingerprint in each store.
+ */
+import * as Formatter from "effect/Formatter"
+import { memoize } from "effect/Function"
+import { contentText } from "../../../../backend/content.ts"
+import { murmur3 } from "../../../../core/keys/murmur3.ts"
+import { fieldOf } from "../../../../core/values/Shape.ts"
+import type { TxView } from "../../../../stm/kernel/TxView.ts"
+import type { Codec } from "../../../schema/Codec.ts"
+import { type Default, defaultsIn, hasDefault } from "../../../schema/defaults.ts"
+import { waitPast, wallMillis } from "../../../schema/laterMillisecond.ts"
+import type { Collection } from "../../base/Collection.ts"
+import { areFieldsKept, type DefaultHashes, type Fingerprint, topLevelFieldsOf } from "./IndexRegistry.ts"
+import type { Keyed } from "../MapTypes.ts"
+import { schemaContextOf } from "../../../../stm/engine/Engine.ts"
+import type { SchemaContext } from "../../../schema/synchronous.ts"
+
+/**
+ * Returns the fingerprint of some functions: a hash of their text, without the white space outside of strings. It does
+ * not cover the functions that they call.
+ */
+export const hashOfCode = (functions: ReadonlyArray<unknown>): number =>
+  murmur3(
+    functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
+  )
+
+/**
+ * Returns a default value as text. `Formatter` redacts secrets, and so would hide that a secret has changed. So it is
+ * only the fallback for opaque objects. The store gets only a hash of the text.
+ */
+const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
+
+interface ComputedDefault extends Default {
+  readonly text: string
+  /** False for a random token or the current time. Their values differ in each process, although no code has changed. */
+  readonly isConstant: boolean
+}
+
+const computeDefaults = ({ schema }: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
+  const defaults = defaultsIn(schema.ast, context)
+  // Let the clock advance, so that a default that is the current time differs when it is computed again.
+  if (defaults.length > 0) waitPast(wallMillis())
+  return defaults.map((each) => {
+    const text = textOf(each.value)
+    return { ...each, text, isConstant: text === textOf(each.computeAgain()) }
+  })
+}
+
+const defaultsByStore = memoize((context: SchemaContext) =>
+  memoize((codec: Codec<any>) => computeDefaults(codec, context))
+)
+
+const defaultsOf = (codec: Codec<any>, context: SchemaContext) => defaultsByStore(context)(codec)
+
+const hashesByField = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
+  Object.fromEntries(
+    Array.from(
+      Map.groupBy(defaults, ({ name }) => name),
+      ([name, named]) => [name, hashOfCode(named.map(({ isConstant, text }) => (isConstant ? text : "varies")))]
+    )
+  )
+
+export const defaultHashesOf = (codec: Codec<any>, context: SchemaContext): DefaultHashes =>
+  hashesByField(defaultsOf(codec, context))
+
+/**
+ * Returns the defaults that stored entries may need. `own` has those of the map's Schema, and `old` those of the
+ * Schemas that its migrations convert from.
+ */
+const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) => {
+  const stored = registration.shapesInUse(tx)
+  const neededBy = (reader: Codec<any>) => {
+    const read = stored.filter(({ migration }) => (migration?.codec ?? codec) === reader)
+    if (read.length === 0 && reader !== codec) return []
+    return defaultsOf(reader, schemaContextOf(tx)).filter(
+      (each) => each.mayBeOmitted || read.some(({ shape }) => each.isMissingIn(shape))
+    )
+  }
+  return { own: neededBy(codec!), old: registration.migrations.flatMap((each) => neededBy(each.codec)) }
+}
+
+/** Returns `roots`, `hasCode` and `fingerprintIn` of an index. `Declared` in `IndexRegistry.ts` explains them. */
+export const codeOfIndex = (base: Collection<any>, { fields, of, sum }: Keyed<any, any>) => {
+  const { shape } = base.codec!
+  const functions = [...(fields ? [] : [of]), ...(sum ? [sum] : [])]
+  const roots = functions.length === 0 ? topLevelFieldsOf(fields!) : undefined
+  const { migrations } = base.registration
+  const conversions = migrations.filter((each) => !areFieldsKept(roots, each.shape, shape)).map(({ up }) => up)
+  const isTransformed = (name: string) => JSON.stringify(fieldOf(shape, name) ?? shape).includes('"encoded":')
+  const hasOwnCode = roots === undefined || roots.some(isTransformed)
+  const hasCode = hasOwnCode || conversions.length > 0
+  const withoutDefaults: Fingerprint = {
+    code: hashOfCode([...functions, ...conversions]),
+    codeWithoutMigrations: hashOfCode(functions),
+    defaults: {},
+    neededDefaults: []
+  }
+  const fingerprintIn = (tx: TxView): Fingerprint => {
+    if (!hasCode || ![base, ...migrations].some(({ codec }) => hasDefault(codec!.schema.ast))) return withoutDefaults
+    const { old, own } = neededDefaults(tx, base)
+    const ownDefaults = hasOwnCode ? own : []
+    const needed = [...ownDefaults, ...old]
+    return {
+      code: hashOfCode([...functions, ...needed.map(({ text }) => text), ...conversions]),
+      codeWithoutMigrations: hashOfCode([...functions, ...ownDefaults.map(({ text }) => text)]),
+      defaults: { ...defaultHashesOf(base.codec!, schemaContextOf(tx)), ...hashesByField(needed) },
+      neededDefaults: needed.map(({ name }) => name)
+    }
+  }
+  return { roots, hasCode, fingerprintIn }
+}
