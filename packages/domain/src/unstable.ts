@@ -47,7 +47,7 @@ export { versionedOf } from "./stm/operations/withVersion.ts"
 
 // Values with a Schema, which the store records, and with an expiry time.
 export { codecOf, Collection, isExpiredNow } from "./data/collections/base/Collection.ts"
-export { Codec } from "./data/schema/Codec.ts"
+export { Codec } from "./data/schema/codec/Codec.ts"
 
 // Work that must stay within the limits of a store, or within a capacity.
 export { limitsOf } from "./stm/kernel/refusals.ts"

@@ -16,9 +16,9 @@ import { DocNode } from "../../data/collections/doc/DocNode.ts"
 import * as FastParser from "../../data/schema/fast/FastParser.ts"
 import { typeTagKey } from "../../data/schema/json/forms.ts"
 import * as JsonCodec from "../../data/schema/json/JsonCodec.ts"
-import type { Codec } from "../../data/schema/Codec.ts"
-import { restoreSchema } from "../../data/schema/restoreSchema.ts"
-import type { Description } from "../../data/schema/SchemaCells.ts"
+import type { Codec } from "../../data/schema/codec/Codec.ts"
+import { restoreSchema } from "../../data/schema/newer/restoreSchema.ts"
+import type { Description } from "../../data/schema/registry/SchemaCells.ts"
 
 /** The keys that lead to a leaf of a `DDoc`. Empty for all other kinds. */
 export type Path = ReadonlyArray<string>

@@ -24,7 +24,7 @@ import { childKey, StoredChild } from "../../work/jobs/stored/states/flows.ts"
 import { StoredSchedule, StoredSet } from "../../work/jobs/stored/times/StoredSchedule.ts"
 import { Controls } from "../../work/jobs/types/ControlTypes.ts"
 import { JobRef, StoredGroup } from "../../work/jobs/types/JobSchemas.ts"
-import { KeyOf } from "../../data/schema/Key.ts"
+import { KeyOf } from "../../data/schema/keys/Key.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { type Layout, type Line, storedValue as value, wholeValue } from "./Layout.ts"
 

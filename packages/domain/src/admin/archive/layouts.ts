@@ -18,7 +18,7 @@ import type { CounterCells, Period } from "../../data/collections/counters/Count
 import { markerKeyOf } from "../../data/collections/doc/DocMigration.ts"
 import * as JsonCodec from "../../data/schema/json/JsonCodec.ts"
 import type { QueueCells } from "../../data/collections/queue/QueueCells.ts"
-import { KeyOf, StampSchema } from "../../data/schema/Key.ts"
+import { KeyOf, StampSchema } from "../../data/schema/keys/Key.ts"
 import { jobLayout } from "./jobLayout.ts"
 import {
   expiryField,

@@ -11,7 +11,7 @@ import { JobCells } from "../../work/jobs/stored/JobCells.ts"
 import * as Gates from "../../work/jobs/stored/limits/gates.ts"
 import * as Flows from "../../work/jobs/stored/states/flows.ts"
 import type { JobRef } from "../../work/jobs/types/JobTypes.ts"
-import { type Description, readSchemas, schemasPrefix } from "../../data/schema/SchemaCells.ts"
+import { type Description, readSchemas, schemasPrefix } from "../../data/schema/registry/SchemaCells.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { KeySpan } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
-import * as SchemaCells from "../../data/schema/SchemaCells.ts"
+import * as SchemaCells from "../../data/schema/registry/SchemaCells.ts"
 import * as Catalog from "../Catalog.ts"
 import { never, probeOfWork, probesByKind, type Calm, readBatched, runProbes } from "./probes.ts"
 

@@ -4,10 +4,10 @@ import * as Result from "effect/Result"
 import { undecodable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { format, formatEntry } from "../../core/keys/KeyDecode.ts"
-import { NeedsEffect } from "../../data/schema/Codec.ts"
+import { NeedsEffect } from "../../data/schema/codec/Codec.ts"
 import type { Conversion } from "../../data/schema/CollectionValues.ts"
-import { isStoredAlike } from "../../data/schema/keptFields.ts"
-import { waitPast, wallMillis } from "../../data/schema/laterMillisecond.ts"
+import { isStoredAlike } from "../../data/schema/migrations/keptFields.ts"
+import { waitPast, wallMillis } from "../../data/schema/migrations/laterMillisecond.ts"
 import type { SchemaContext } from "../../data/schema/synchronous.ts"
 
 /** Collects the conversions of some values, and then runs each again in a later millisecond. */

@@ -5,7 +5,7 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import type { Inbox, Row } from "../../work/jobs/inbox/Inbox.ts"
 import { rowOf } from "../../work/jobs/operations/inboxRows.ts"
 import { schemasInUse } from "../../work/jobs/inbox/schemas.ts"
-import type { KnownSchemas } from "../../data/schema/SchemaRegistry.ts"
+import type { KnownSchemas } from "../../data/schema/registry/SchemaRegistry.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 
 /**

@@ -19,9 +19,9 @@ import { fromCounter, toCounter, type Value } from "../../core/values/Value.ts"
 import { codecBytes, schemaNumberOf } from "../../core/values/ValueCodec.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { JobCells, marker } from "../../work/jobs/stored/JobCells.ts"
-import { Codec } from "../../data/schema/Codec.ts"
-import { restoreSchema } from "../../data/schema/restoreSchema.ts"
-import { type Description, freedPrefix, schemaKey, schemasPrefix } from "../../data/schema/SchemaCells.ts"
+import { Codec } from "../../data/schema/codec/Codec.ts"
+import { restoreSchema } from "../../data/schema/newer/restoreSchema.ts"
+import { type Description, freedPrefix, schemaKey, schemasPrefix } from "../../data/schema/registry/SchemaCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 
 /** The cells of a store. */

@@ -19,8 +19,8 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { eviction } from "../expiry/reminders.ts"
-import { type Check, KeyOf } from "../schema/Key.ts"
-import type { Bounds, Range } from "../schema/KeyRange.ts"
+import { type Check, KeyOf } from "../schema/keys/Key.ts"
+import type { Bounds, Range } from "../schema/keys/KeyRange.ts"
 import type { Store } from "../../stm/store/Store.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
@@ -36,7 +36,7 @@ import { type PartitionBy, Placement } from "./base/Placement.ts"
 import { setOptionNames } from "./base/optionNames.ts"
 
 export type { SetOptions } from "./base/Collection.ts"
-export type { Range } from "../schema/KeyRange.ts"
+export type { Range } from "../schema/keys/KeyRange.ts"
 
 /**
  * A set in a store. Each method is a transaction, or joins the one that it runs in.

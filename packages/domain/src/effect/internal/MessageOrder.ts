@@ -25,7 +25,7 @@ import { fromCounter } from "../../core/values/Value.ts"
 import type { Collection } from "../../data/collections/base/Collection.ts"
 import * as Description from "../../data/collections/base/Description.ts"
 import * as DMap from "../../data/collections/map/DMap.ts"
-import { StampSchema } from "../../data/schema/Key.ts"
+import { StampSchema } from "../../data/schema/keys/Key.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import type { Store } from "../../stm/store/Store.ts"
 

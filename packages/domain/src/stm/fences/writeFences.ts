@@ -1,6 +1,6 @@
 /**
  * Makes a commit check that the collections which it writes have not been migrated or dropped since this process opened
- * them (`schema/revision.ts`).
+ * them (`schema/registry/revision.ts`).
  *
  * Each collection has one cell for that, its revision. The process has read that cell when it opened the collection.
  * The commit carries the version that was read then, so the check costs no read. The cell joins the read set only at

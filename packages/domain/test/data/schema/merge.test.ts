@@ -1,7 +1,7 @@
 /** In these values, `x` and `y` are the fields that the writer does not know. */
 import { Option, Result } from "effect"
 import { expect, it } from "vitest"
-import { merge } from "../../../src/data/schema/merge.ts"
+import { merge } from "../../../src/data/schema/newer/merge.ts"
 
 const withoutUnknown = (value: unknown): unknown => {
   if (Option.isOption(value)) return Option.map(value, withoutUnknown)

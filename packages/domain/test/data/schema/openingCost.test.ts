@@ -9,11 +9,11 @@ import { describe, expect, it } from "vitest"
 import { DRef, Migrations, Store } from "../../../src/index.ts"
 import * as Shape from "../../../src/core/values/Shape.ts"
 import { counts, isCompatible, isSame, ShapeMap } from "../../../src/core/values/ShapeOrder.ts"
-import { Comparison } from "../../../src/data/schema/Comparison.ts"
-import { formatHistory, parseHistory } from "../../../src/data/schema/historyText.ts"
-import type { PreparedMigration } from "../../../src/data/schema/Migration.ts"
-import { maxCachedChars, parseOnce } from "../../../src/data/schema/parsedTexts.ts"
-import { type Description, type History, noHistory } from "../../../src/data/schema/SchemaCells.ts"
+import { Comparison } from "../../../src/data/schema/registry/Comparison.ts"
+import { formatHistory, parseHistory } from "../../../src/data/schema/registry/historyText.ts"
+import type { PreparedMigration } from "../../../src/data/schema/migrations/Migration.ts"
+import { maxCachedChars, parseOnce } from "../../../src/data/schema/registry/parsedTexts.ts"
+import { type Description, type History, noHistory } from "../../../src/data/schema/registry/SchemaCells.ts"
 
 const releases = 40
 const upTo = (end: number) => Array.from({ length: end }, (_, i) => i)

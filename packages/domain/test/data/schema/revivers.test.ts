@@ -1,7 +1,7 @@
 /** `revivers` covers all of Effect's built-in types and checks, so a stored Schema that uses them can be rebuilt. */
 import * as SchemaRepresentation from "effect/SchemaRepresentation"
 import { expect, it } from "vitest"
-import { revivers } from "../../../src/data/schema/revivers.ts"
+import { revivers } from "../../../src/data/schema/newer/revivers.ts"
 
 it("the list has every reviver that Effect exports", () => {
   const exported = Object.entries<unknown>(SchemaRepresentation).filter(

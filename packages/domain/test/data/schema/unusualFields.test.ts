@@ -8,7 +8,7 @@ import { describe, expect, it } from "vitest"
 import { DMap, Store } from "@weft/domain"
 import type { Key } from "../../../src/core/keys/Key.ts"
 import { maxLazyBytes, Value } from "../../../src/core/values/Value.ts"
-import { Codec } from "../../../src/data/schema/Codec.ts"
+import { Codec } from "../../../src/data/schema/codec/Codec.ts"
 import { absent, Box, declaredBox, presenceFields, transformedBox, unusualLeaves } from "../../core/unusualSchemas.ts"
 
 const key = "" as Key

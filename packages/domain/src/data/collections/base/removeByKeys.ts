@@ -5,7 +5,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
-import type { Bounds, Range } from "../../schema/KeyRange.ts"
+import type { Bounds, Range } from "../../schema/keys/KeyRange.ts"
 import { StepLimit } from "../../../stm/store/StepLimit.ts"
 
 /** The maximum number of keys in one step. */

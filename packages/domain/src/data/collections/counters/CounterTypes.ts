@@ -1,7 +1,7 @@
 /** The public type of `DCounter.byKey`. */
 import type * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
-import type { Range } from "../../schema/KeyRange.ts"
+import type { Range } from "../../schema/keys/KeyRange.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { SetOptions } from "../base/Collection.ts"
 

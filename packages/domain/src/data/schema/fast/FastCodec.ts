@@ -22,7 +22,7 @@ import { type LazyEncoder, maxLazyBytes, Value } from "../../../core/values/Valu
 import { codecBytes, headerBytes } from "../../../core/values/ValueCodec.ts"
 import { codecByteOf, contentEnd, hasMetadata } from "../../../core/values/ValueMetadata.ts"
 import { rewriteAll } from "../astCopies.ts"
-import { findRoundTripDiff, hasOverlap, mayFailOnRead, mayLose } from "../readBack.ts"
+import { findRoundTripDiff, hasOverlap, mayFailOnRead, mayLose } from "../codec/readBack.ts"
 import { arrayCodec } from "./arrays.ts"
 import { declaredCodec, transformedCodec } from "./declarations.ts"
 import { decline } from "./decline.ts"

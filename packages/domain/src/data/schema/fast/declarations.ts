@@ -11,8 +11,8 @@ import * as SchemaAST from "effect/SchemaAST"
 import type * as SchemaGetter from "effect/SchemaGetter"
 import { isClass } from "../../../core/values/Shape.ts"
 import { maxLazyBytes } from "../../../core/values/Value.ts"
-import { typeIdOf } from "../keyParts.ts"
-import { strictSchemaOf } from "../strictRecords.ts"
+import { typeIdOf } from "../keys/keyParts.ts"
+import { strictSchemaOf } from "../codec/strictRecords.ts"
 import { decline, resultOf } from "./decline.ts"
 import {
   type Layout,

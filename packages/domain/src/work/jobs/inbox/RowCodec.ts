@@ -15,13 +15,13 @@ import * as Shape from "../../../core/values/Shape.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { codecBytes, headerBytes } from "../../../core/values/ValueCodec.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
-import type { Migration } from "../../../data/schema/Migration.ts"
+import type { Migration } from "../../../data/schema/migrations/Migration.ts"
 import { dateMillis, finiteMillis, groupOf, type Relayed } from "../stored/newJob.ts"
 import { tracePattern } from "../stored/traces.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
 import * as JobSchemas from "../types/JobSchemas.ts"
 import { fingerprintOf } from "./schemas.ts"
-import { readableEncoder } from "../../../data/schema/readBack.ts"
+import { readableEncoder } from "../../../data/schema/codec/readBack.ts"
 
 /**
  * A row can't have children. Each queue relays its own rows, so a child could complete and be deleted before its parent

@@ -5,8 +5,8 @@
  */
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import type { Shape } from "../../../core/values/Shape.ts"
-import { isFenced } from "../../../data/schema/revision.ts"
-import { readStored, type RegisteredSchema } from "../../../data/schema/SchemaCells.ts"
+import { isFenced } from "../../../data/schema/registry/revision.ts"
+import { readStored, type RegisteredSchema } from "../../../data/schema/registry/SchemaCells.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 
 export const fingerprintOf = (shape: Shape): number => murmur3(JSON.stringify(shape))

@@ -17,7 +17,7 @@ import { despiteErrors } from "../../../stm/context/outageRetries.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { Outcome, StoredReason } from "./entries.ts"
 import { frameOf, framesOf, withFrames } from "../../../stm/interop/stackFrames.ts"
-import { readableEncoder } from "../../../data/schema/readBack.ts"
+import { readableEncoder } from "../../../data/schema/codec/readBack.ts"
 
 /** The Schemas of an activity, a `DurableDeferred` or a workflow. */
 export interface Schemas {

@@ -8,7 +8,7 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../../backend/StoreError.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
-import { mismatchOf } from "../../../schema/Comparison.ts"
+import { mismatchOf } from "../../../schema/registry/Comparison.ts"
 import { inSmallSteps } from "../../../../stm/store/StepLimit.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import { onlyOutside } from "../../../../stm/context/onlyOutside.ts"

@@ -8,8 +8,8 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { isClass } from "../../../../core/values/Shape.ts"
 import { copy } from "../../../schema/astCopies.ts"
-import type { Sortable } from "../../../schema/Key.ts"
-import { isString, membersOf, schemaOf, typeIdOf } from "../../../schema/keyParts.ts"
+import type { Sortable } from "../../../schema/keys/Key.ts"
+import { isString, membersOf, schemaOf, typeIdOf } from "../../../schema/keys/keyParts.ts"
 
 type AST = SchemaAST.AST
 

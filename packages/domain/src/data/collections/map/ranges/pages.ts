@@ -7,7 +7,7 @@ import * as Result from "effect/Result"
 import { invalidInput } from "../../../../backend/errors.ts"
 import type { Range as CellRange } from "../../../../core/commits/Commit.ts"
 import { fromBytes, type Key, maxKeyBytes, successor, toBytes } from "../../../../core/keys/Key.ts"
-import type { SelectedRange } from "../../../schema/KeyRange.ts"
+import type { SelectedRange } from "../../../schema/keys/KeyRange.ts"
 import type { Page, PageOptions } from "../MapTypes.ts"
 
 /** A map or an index, as paging reads it. */

@@ -1,8 +1,8 @@
 /** The errors for a value whose schema is too new or too old for this process. */
-import { undecodable } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { atKey, formatEntry } from "../../core/keys/KeyDecode.ts"
+import { undecodable } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { atKey, formatEntry } from "../../../core/keys/KeyDecode.ts"
 
 export const listOf = (lines: ReadonlyArray<string>): string => lines.map((line) => `  - ${line}\n`).join("")
 

@@ -8,7 +8,7 @@ import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as SchemaAST from "effect/SchemaAST"
-import { membersOf, typeIdOf } from "./keyParts.ts"
+import { membersOf, typeIdOf } from "../keys/keyParts.ts"
 
 type AST = SchemaAST.AST
 

@@ -5,9 +5,9 @@
  * shape are memoized by object identity (`ShapeOrder.ts`), so equal texts must give the same object. These results are
  * freed when the text is evicted from this cache.
  */
-import type { Shape } from "../../core/values/Shape.ts"
-import type { Value } from "../../core/values/Value.ts"
-import { decodeString } from "../../core/values/ValueCodec.ts"
+import type { Shape } from "../../../core/values/Shape.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import { decodeString } from "../../../core/values/ValueCodec.ts"
 
 const cellTexts = new WeakMap<Value, string>()
 

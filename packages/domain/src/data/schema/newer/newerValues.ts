@@ -5,18 +5,18 @@
  */
 import * as Context from "effect/Context"
 import { memoize } from "effect/Function"
-import { undecodable } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { atKey, formatEntry } from "../../core/keys/KeyDecode.ts"
-import { isCompatible, type Numbered, withoutNewFields } from "../../core/values/ShapeOrder.ts"
-import { equal, type Shape } from "../../core/values/Shape.ts"
-import { Value } from "../../core/values/Value.ts"
-import { Codec } from "./Codec.ts"
+import { undecodable } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { atKey, formatEntry } from "../../../core/keys/KeyDecode.ts"
+import { isCompatible, type Numbered, withoutNewFields } from "../../../core/values/ShapeOrder.ts"
+import { equal, type Shape } from "../../../core/values/Shape.ts"
+import { Value } from "../../../core/values/Value.ts"
+import { Codec } from "../codec/Codec.ts"
 import type { Path } from "./merge.ts"
 import type { Visibility } from "./replay.ts"
 import { restoreSchema } from "./restoreSchema.ts"
-import type { SchemaContext } from "./synchronous.ts"
+import type { SchemaContext } from "../synchronous.ts"
 
 /** Reads values of one schema number. `codec` is the collection's own. */
 export type ValueReader = (value: Value, key: Key, codec: Codec<any>, context: SchemaContext) => unknown

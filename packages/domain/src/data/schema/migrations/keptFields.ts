@@ -8,13 +8,13 @@
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
-import { fromBytes, type Key } from "../../core/keys/Key.ts"
-import { isSameValue, looksSame } from "../../backend/content.ts"
-import { isClass, keptFields, type Shape } from "../../core/values/Shape.ts"
-import { Value } from "../../core/values/Value.ts"
-import { copy } from "./astCopies.ts"
-import { Codec } from "./Codec.ts"
-import { type SchemaContext, withCallersSettings } from "./synchronous.ts"
+import { fromBytes, type Key } from "../../../core/keys/Key.ts"
+import { isSameValue, looksSame } from "../../../backend/content.ts"
+import { isClass, keptFields, type Shape } from "../../../core/values/Shape.ts"
+import { Value } from "../../../core/values/Value.ts"
+import { copy } from "../astCopies.ts"
+import { Codec } from "../codec/Codec.ts"
+import { type SchemaContext, withCallersSettings } from "../synchronous.ts"
 
 const structOf = (ast: SchemaAST.AST): SchemaAST.Objects => {
   if (ast._tag === "Objects") return ast

@@ -7,7 +7,7 @@
  */
 import type * as Schema from "effect/Schema"
 import * as SchemaRepresentation from "effect/SchemaRepresentation"
-import * as Shape from "../../core/values/Shape.ts"
+import * as Shape from "../../../core/values/Shape.ts"
 import { revivers } from "./revivers.ts"
 
 export interface RestoredSchema {

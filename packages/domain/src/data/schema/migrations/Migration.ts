@@ -1,8 +1,8 @@
 /** A migration: the old Schema of a collection's values, and a function that converts them to the current one. */
 import type * as Schema from "effect/Schema"
-import { checkOptions } from "../../backend/input/knownOptions.ts"
-import type { Shape } from "../../core/values/Shape.ts"
-import type { Codec } from "./Codec.ts"
+import { checkOptions } from "../../../backend/input/knownOptions.ts"
+import type { Shape } from "../../../core/values/Shape.ts"
+import type { Codec } from "../codec/Codec.ts"
 
 /** Converts values of an old Schema to the current one. */
 export interface Migration<in out From, out To> {

@@ -4,14 +4,14 @@
  * 0. The reads are outside transactions, so they never get priority, and no writer waits for them.
  */
 import * as Effect from "effect/Effect"
-import type { StoreError } from "../../backend/StoreError.ts"
-import type { Entry } from "../../core/commits/Commit.ts"
-import { type Key, type KeySpan, successor } from "../../core/keys/Key.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
-import { inSmallSteps } from "../../stm/store/StepLimit.ts"
-import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
-import type { Item } from "../../stm/kernel/TxView.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Entry } from "../../../core/commits/Commit.ts"
+import { type Key, type KeySpan, successor } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import { type StoreKey, storeIn } from "../../../stm/engine/StoreKey.ts"
+import type { Item } from "../../../stm/kernel/TxView.ts"
 import { revisionKey } from "./revision.ts"
 import { keysBelow, type RegisteredSchema } from "./SchemaCells.ts"
 

@@ -9,7 +9,7 @@
 import * as Option from "effect/Option"
 import { isNumber, isObjectKeyword } from "effect/Predicate"
 import * as Result from "effect/Result"
-import { contentText, isSameValue, isStruct, partsOf } from "../../backend/content.ts"
+import { contentText, isSameValue, isStruct, partsOf } from "../../../backend/content.ts"
 
 /** The names and positions that lead to a part of a value. */
 export type Path = ReadonlyArray<string | number>

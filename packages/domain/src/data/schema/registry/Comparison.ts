@@ -28,21 +28,21 @@
  * if such a value is found. So code that iterates over all verdicts must skip these schemas before it accesses
  * `reading`.
  */
-import { schemaMismatch, undecodable } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { atKey, formatEntry } from "../../core/keys/KeyDecode.ts"
-import * as ShapeOrder from "../../core/values/ShapeOrder.ts"
-import { keptFields, type Shape, versionOf, withVersion } from "../../core/values/Shape.ts"
+import { schemaMismatch, undecodable } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { atKey, formatEntry } from "../../../core/keys/KeyDecode.ts"
+import * as ShapeOrder from "../../../core/values/ShapeOrder.ts"
+import { keptFields, type Shape, versionOf, withVersion } from "../../../core/values/Shape.ts"
 import {
   addedFields,
   describe,
   differences,
   isCompatibleInRequiredFields,
   isNewRequiredField
-} from "../../core/values/ShapeDifference.ts"
-import type { PreparedMigration } from "./Migration.ts"
-import { type NewerReading, newerReading, type ValueReader } from "./newerValues.ts"
+} from "../../../core/values/ShapeDifference.ts"
+import type { PreparedMigration } from "../migrations/Migration.ts"
+import { type NewerReading, newerReading, type ValueReader } from "../newer/newerValues.ts"
 import { parseOnce, sharedShape } from "./parsedTexts.ts"
 import type { Description, FencedSchema, RegisteredSchema, StoredSchemas } from "./SchemaCells.ts"
 import { listOf, newerValueError, unmigratedValueError } from "./unreadableValues.ts"

@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import * as SchemaGetter from "effect/SchemaGetter"
-import { changed, copy, mapOrSame, rewriteAll } from "./astCopies.ts"
+import { changed, copy, mapOrSame, rewriteAll } from "../astCopies.ts"
 
 type Getter = SchemaGetter.Getter<unknown, any, any>
 

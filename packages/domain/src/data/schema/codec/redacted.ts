@@ -3,8 +3,8 @@
  */
 import type * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
-import * as Secrets from "../../core/values/Secrets.ts"
-import * as Shape from "../../core/values/Shape.ts"
+import * as Secrets from "../../../core/values/Secrets.ts"
+import * as Shape from "../../../core/values/Shape.ts"
 
 const childrenOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.AST> => {
   switch (ast._tag) {

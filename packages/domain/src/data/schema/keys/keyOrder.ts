@@ -14,7 +14,7 @@ import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaParser from "effect/SchemaParser"
 import * as SchemaTransformation from "effect/SchemaTransformation"
-import { changed, copy, mapOrSame } from "./astCopies.ts"
+import { changed, copy, mapOrSame } from "../astCopies.ts"
 import { isStamp, isString, membersOf, schemaOf, typeIdOf } from "./keyParts.ts"
 
 type AST = SchemaAST.AST

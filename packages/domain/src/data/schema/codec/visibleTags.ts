@@ -11,7 +11,7 @@ import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaParser from "effect/SchemaParser"
-import { changed, mapOrSame, rewriteAll } from "./astCopies.ts"
+import { changed, mapOrSame, rewriteAll } from "../astCopies.ts"
 
 type Codec<A, RD, RE> = Schema.Codec<A, unknown, RD, RE>
 

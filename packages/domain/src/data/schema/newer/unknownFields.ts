@@ -5,12 +5,12 @@
  */
 import { memoize } from "effect/Function"
 import * as Result from "effect/Result"
-import { fromBytes, type Key } from "../../core/keys/Key.ts"
-import { hasCustomCheck, type Shape } from "../../core/values/Shape.ts"
-import { childrenOf } from "../../core/values/ShapeLayout.ts"
-import { withoutNewFields } from "../../core/values/ShapeOrder.ts"
-import { hasSameBytes, type Value } from "../../core/values/Value.ts"
-import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
+import { fromBytes, type Key } from "../../../core/keys/Key.ts"
+import { hasCustomCheck, type Shape } from "../../../core/values/Shape.ts"
+import { childrenOf } from "../../../core/values/ShapeLayout.ts"
+import { withoutNewFields } from "../../../core/values/ShapeOrder.ts"
+import { hasSameBytes, type Value } from "../../../core/values/Value.ts"
+import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { findHidden, merge, type Path } from "./merge.ts"
 import { decodeAs, encodeAs } from "./newerValues.ts"
 

@@ -1,11 +1,11 @@
 /** Selects ranges of keys in maps and sets, and converts them to ranges of stored keys. */
-import { invalidInput } from "../../backend/errors.ts"
-import { checkCallOptions } from "../../backend/input/knownOptions.ts"
-import { wholeNumber } from "../../backend/input/numbers.ts"
-import type * as Commit from "../../core/commits/Commit.ts"
-import { type Key, prefixEnd } from "../../core/keys/Key.ts"
+import { invalidInput } from "../../../backend/errors.ts"
+import { checkCallOptions } from "../../../backend/input/knownOptions.ts"
+import { wholeNumber } from "../../../backend/input/numbers.ts"
+import type * as Commit from "../../../core/commits/Commit.ts"
+import { type Key, prefixEnd } from "../../../core/keys/Key.ts"
 import type { KeyOf, Sortable } from "./Key.ts"
-import type { SchemaContext } from "./synchronous.ts"
+import type { SchemaContext } from "../synchronous.ts"
 
 /** Each beginning of a tuple, from the empty one to the whole. */
 type FirstParts<K extends ReadonlyArray<unknown>> = K extends readonly [infer First, ...infer Rest]

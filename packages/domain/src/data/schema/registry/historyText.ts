@@ -4,7 +4,7 @@
  * Each release records all migrations in its code. If they stay there, 100 releases record 5,000 migrations, but between
  * only 100 shapes. So the cell has each shape once, and a migration names it by its position.
  */
-import type { Shape } from "../../core/values/Shape.ts"
+import type { Shape } from "../../../core/values/Shape.ts"
 import { sharedShape } from "./parsedTexts.ts"
 
 /** The part of a `History` that has shapes. Its other fields are stored as they are. */

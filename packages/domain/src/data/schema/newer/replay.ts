@@ -16,12 +16,12 @@ import type * as SchemaAST from "effect/SchemaAST"
 import * as SchemaGetter from "effect/SchemaGetter"
 import * as SchemaParser from "effect/SchemaParser"
 import * as SchemaTransformation from "effect/SchemaTransformation"
-import { isSameValue, looksSame } from "../../backend/content.ts"
-import * as Shape from "../../core/values/Shape.ts"
-import { areSameBytes } from "../../core/values/Value.ts"
-import { schemaNumberOf } from "../../core/values/ValueCodec.ts"
-import { changed, copy, rewriteAll } from "./astCopies.ts"
-import { Codec, type Format, formatOf } from "./Codec.ts"
+import { isSameValue, looksSame } from "../../../backend/content.ts"
+import * as Shape from "../../../core/values/Shape.ts"
+import { areSameBytes } from "../../../core/values/Value.ts"
+import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
+import { changed, copy, rewriteAll } from "../astCopies.ts"
+import { Codec, type Format, formatOf } from "../codec/Codec.ts"
 
 /**
  * How much of a value this process sees. `undecidable`: the bytes differ, but the cause may be a nondeterministic

@@ -8,9 +8,9 @@
 import { memoize } from "effect/Function"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
-import * as Shape from "../../core/values/Shape.ts"
-import { copy, rewriteAll } from "./astCopies.ts"
-import { isEveryString } from "./keyParts.ts"
+import * as Shape from "../../../core/values/Shape.ts"
+import { copy, rewriteAll } from "../astCopies.ts"
+import { isEveryString } from "../keys/keyParts.ts"
 
 type AST = SchemaAST.AST
 

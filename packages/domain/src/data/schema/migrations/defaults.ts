@@ -3,9 +3,9 @@ import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
-import * as Shape from "../../core/values/Shape.ts"
-import { missingFields } from "../../core/values/ShapeDifference.ts"
-import { runForCaller, type SchemaContext } from "./synchronous.ts"
+import * as Shape from "../../../core/values/Shape.ts"
+import { missingFields } from "../../../core/values/ShapeDifference.ts"
+import { runForCaller, type SchemaContext } from "../synchronous.ts"
 
 /** Wraps one field in a struct. Decoding `{}` with it gives the field's default. */
 export type FieldWrapper = Schema.Codec<{ readonly field: unknown }, object>

@@ -6,14 +6,14 @@
  * again, and learns from the `History` what has happened since it first opened the collection. A schema is fenced off if
  * `migrate` has forbidden writes under it.
  */
-import { sharedByCopies } from "../../backend/copies.ts"
-import { schemaMismatch } from "../../backend/errors.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
-import * as Version from "../../core/commits/Version.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
-import { fromCounter } from "../../core/values/Value.ts"
-import type { TxView } from "../../stm/kernel/TxView.ts"
+import { sharedByCopies } from "../../../backend/copies.ts"
+import { schemaMismatch } from "../../../backend/errors.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import * as Version from "../../../core/commits/Version.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { encodePart } from "../../../core/keys/KeyCodec.ts"
+import { fromCounter } from "../../../core/values/Value.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { type Comparison, mismatchOf, type Verdict, withoutValues } from "./Comparison.ts"
 import type { FencedSchema, History } from "./SchemaCells.ts"
 

@@ -9,16 +9,16 @@
  * `freedPrefix`, and the next write of a schema or a history moves them back. So a list of the collections reads
  * nothing for the names that were dropped, while a process that opens such a name still finds its history.
  */
-import { corrupt } from "../../backend/errors.ts"
-import type { Key } from "../../core/keys/Key.ts"
-import { checkLength, encode, encodePart } from "../../core/keys/KeyCodec.ts"
-import { decode as decodeKey, format } from "../../core/keys/KeyDecode.ts"
-import * as SystemKeys from "../../core/SystemKeys.ts"
-import { equal, type Shape } from "../../core/values/Shape.ts"
-import { Value } from "../../core/values/Value.ts"
-import * as Bytes from "../../core/values/ValueCodec.ts"
-import { readUnlessRestoring } from "../../stm/store/restoreMarker.ts"
-import type { Item, TxView } from "../../stm/kernel/TxView.ts"
+import { corrupt } from "../../../backend/errors.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { checkLength, encode, encodePart } from "../../../core/keys/KeyCodec.ts"
+import { decode as decodeKey, format } from "../../../core/keys/KeyDecode.ts"
+import * as SystemKeys from "../../../core/SystemKeys.ts"
+import { equal, type Shape } from "../../../core/values/Shape.ts"
+import { Value } from "../../../core/values/Value.ts"
+import * as Bytes from "../../../core/values/ValueCodec.ts"
+import { readUnlessRestoring } from "../../../stm/store/restoreMarker.ts"
+import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { formatHistory, parseHistory, type RecordedMigrations } from "./historyText.ts"
 import { parseOnce, textOf } from "./parsedTexts.ts"
 
