@@ -127,8 +127,10 @@ export interface SchemaNames {
   readonly value: keyof typeof valueSchemas
 }
 
+export const mayWaitForValues = ({ value }: SchemaNames): boolean => value === "waits" || value === "sometimesWaits"
+
 export const synchronous = (names: SchemaNames): SchemaNames =>
-  names.value === "waits" || names.value === "sometimesWaits" ? { ...names, value: "class" } : names
+  mayWaitForValues(names) ? { ...names, value: "class" } : names
 
 export interface Schemas {
   readonly key: Schema.Codec<Key, number>

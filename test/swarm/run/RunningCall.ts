@@ -261,14 +261,22 @@ export class RunningCall {
     this.observeSnapshot("in a discarded attempt", this.call.steps.slice(0, finished))
   }
 
+  /**
+   * The earliest time that the last attempt may see, if it only reads. It may see an entry that has expired since its
+   * first read (GUARANTEES.md). Under a lock, that read is the check of the lock, which precedes the body.
+   */
+  private get snapshotMillis(): number {
+    return (this.call.modifiers.includes("underLock") ? this.admitted : this.attempt.start).millis
+  }
+
   /** Records steps that have changed nothing, and may have read a state from before the call. */
   private observeSnapshot(when: string, steps: Steps, version?: number): void {
-    const { results, start } = this.attempt
+    const { hasWrites, results, start } = this.attempt
     const who = `${this.who}, ${when}`
     this.actor.history.observe({
       who,
       steps,
-      start: { ...start, tick: 0 },
+      start: { tick: 0, millis: hasWrites ? start.millis : this.snapshotMillis },
       outcome: "discarded",
       results,
       version
@@ -281,8 +289,6 @@ export class RunningCall {
     const { commitHooks, version } = this
     const { finished, hasWrites, results, start } = this.attempt
     const isReader = finished > 0 && !hasWrites
-    // A reader may see an entry that has expired since its start (GUARANTEES.md). The check of a lock precedes its body.
-    const snapshotMillis = (this.call.modifiers.includes("underLock") ? this.admitted : start).millis
     const isDone = Exit.isSuccess(exit) && exit.value === "done"
     if (commitHooks > 1 || (isDone && finished > 0 && this.call.modifiers.includes("onCommit") && commitHooks === 0))
       this.actor.history.fail("wrong commit", `${this.who} has run its onCommit ${commitHooks} times`)
@@ -295,7 +301,7 @@ export class RunningCall {
         hooks: this.actor.remote === undefined ? this.hooks : undefined,
         version,
         isReader,
-        start: hasWrites ? start : { ...this.admitted, millis: snapshotMillis }
+        start: hasWrites ? start : { ...this.admitted, millis: this.snapshotMillis }
       })
   }
 

@@ -19,6 +19,7 @@ import { Network } from "../../../packages/server/test/client/simulation/Network
 import { World } from "../../../packages/server/test/client/simulation/World.ts"
 import { History } from "../check/History.ts"
 import type { Work } from "../kinds/Kind.ts"
+import { mayWaitForValues } from "../kinds/schemas.ts"
 import { recoveryMillis } from "../kinds/Witness.ts"
 import {
   hasServer,
@@ -41,6 +42,9 @@ import type { RunningCall } from "./RunningCall.ts"
 /** A run with more tasks and timers, or a longer one, counts as endless. */
 const maxTasks = 200_000
 const maxRunMillis = 600_000
+
+/** A Schema that waits sets a timer for each value, and a long run on a growing topic reads over 300,000 values. */
+const maxTasksIfValuesWait = 4_000_000
 
 /** How long a call may take under the load of a run, if nothing disturbs it. It is less than a lease. */
 const maxCallMillis = 4_000
@@ -203,7 +207,7 @@ export const runSimulated = async (plan: Plan): Promise<History> => {
   const prng = new Prng(plan.seed)
   const watchdog = untilFailure(history, () => {
     const tasks = sim.tasks + sim.timersSet
-    if (tasks > maxTasks || sim.elapsedMillis > maxRunMillis)
+    if (tasks > (mayWaitForValues(plan.schemas) ? maxTasksIfValuesWait : maxTasks) || sim.elapsedMillis > maxRunMillis)
       history.fail("endless", `The run has not ended after ${tasks} tasks and ${Math.round(sim.elapsedMillis)} ms`)
   })
   const program = Effect.gen(function* () {
