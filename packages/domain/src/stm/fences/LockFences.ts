@@ -60,7 +60,7 @@ export const warnIfSameLocation = (fence: Fence, context: Context.Context<never>
 
 /**
  * Returns the first lock whose cleanup action is gone, if any. Adds the cells that it reads to the read set. This is
- * step 11 in docs/internals/LOCKS.md.
+ * the step Work in docs/internals/LOCKS.md.
  */
 export const firstLost = <F extends Pick<Fence, "actionKey">>(tx: TxView, fences: ReadonlyArray<F>): F | undefined =>
   fences.find(({ actionKey }) => tx.get(actionKey) === undefined)

@@ -1,7 +1,7 @@
 /**
  * A lock on paths that this process holds in a store, or waits for. `StoreLock.ts` queues the request and then makes
- * this object, which waits for the grant, extends or reduces the lock, and releases it. Numbers in brackets are steps
- * of the algorithm in docs/internals/LOCKS.md.
+ * this object, which waits for the grant, extends or reduces the lock, and releases it. Names in brackets are steps
+ * of the protocol in docs/internals/LOCKS.md.
  *
  * The *nodes* of a request are its paths and all their ancestors. It has a ticket at each node, in a *mode* such as
  * shared or exclusive. An upgrade first queues a second request for the stronger modes, its *reservation*, and then
@@ -81,7 +81,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     return namedNodes(this.nodes)
   }
 
-  /** [7 to 9] Waits until no earlier request conflicts with this request. Waiters count towards `maxWaiters`. */
+  /** [Check] Waits until no earlier request conflicts with this request. Waiters count towards `maxWaiters`. */
   awaitGrant(maxWaiters: number): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     const { prefix } = this.target
     const untilNear = this.localWaiter?.untilNear(this.session)
@@ -116,7 +116,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     return localWaiter === undefined ? commit : Effect.onExitPrimitive(commit, () => void localWaiter.leave())
   }
 
-  /** [7, 8] Checks once whether the request is granted. */
+  /** [Check] Checks once whether the request is granted. */
   get isGranted(): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
     return this.checkGrant((tx) => this.readAhead(tx))
   }
@@ -125,7 +125,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     return lockOps.ticketsAhead(tx, this.actionKey, this.target.prefix, this.nodes)
   }
 
-  /** [18, 19] Fails if this wait would never end. */
+  /** [Deadlock] Fails if this wait would never end. */
   failOnDeadlock(actionKey: Key = this.actionKey): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     const { store, tree } = this.target
     const check = Operation.make(store, `lock.${tree}.cycle`, (tx) => cycleThrough(tx, actionKey, this.session.id))
@@ -136,7 +136,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     })
   }
 
-  /** Releases the lock. [12] */
+  /** [Release] Releases the lock. */
   protected deleteCells(tx: TxView): void {
     const { actionKey, requested, stamp } = this
     // Only an upgrade or a downgrade rewrites the cleanup action. Without these, it is as the request has written it,
@@ -146,7 +146,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     lockOps.release(tx, actionKey)
   }
 
-  /** Gives up a part of the lock. [13] */
+  /** [Downgrade] Gives up a part of the lock. */
   downgrade(nodes: ReadonlyArray<NodeMode>): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     const { store, tree } = this.target
     const uncovered = Rules.uncovered(this.nodes, nodes).at(-1)
@@ -165,7 +165,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     return Effect.flatMap(downgraded, (isThere) => (isThere ? Effect.void : this.failAsLost()))
   }
 
-  /** Extends the lock. [14 to 17] */
+  /** [Upgrade] Extends the lock. */
   upgrade(target: ReadonlyArray<NodeMode>): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     return Effect.withFiber((fiber) => {
       const changed = Rules.strengthened(this.nodes, target)

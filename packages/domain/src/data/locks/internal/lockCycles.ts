@@ -1,6 +1,6 @@
 /**
  * Finds deadlocks between the lock requests of a store. Starts at one request and follows the requests that it waits
- * for. `HeldLock.ts` calls this when a caller that holds a lock must wait for another. These are steps 18 and 19 of
+ * for. `HeldLock.ts` calls this when a caller that holds a lock must wait for another. This is the step Deadlock of
  * docs/internals/LOCKS.md.
  *
  * The search follows a graph of requests. A waiting request has an edge to every request that blocks it. A granted

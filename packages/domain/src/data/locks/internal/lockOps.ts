@@ -1,6 +1,6 @@
 /**
  * Requests, grants and releases locks on paths in a store. Each function is synchronous and is one step of a
- * transaction. Numbers in brackets are steps of the algorithm in docs/internals/LOCKS.md.
+ * transaction. Names in brackets are steps of the protocol in docs/internals/LOCKS.md.
  *
  * A request consists of a cleanup action in the session, and of one ticket at each *node*. The nodes are its paths and
  * all their ancestors. Action and tickets have the same stamp, from the commit that wrote them. An upgrade waits as a
@@ -43,8 +43,8 @@ const sidOfTicket = (value: Value): string =>
   value.codec === sidCodec ? (value.decoded as string) : decodeString(value.bytes)
 
 /**
- * [6] Writes a cleanup action and its tickets with one stamp. Returns the index of the stamp, or `undefined` if the
- * session has ended.
+ * [Request] Writes a cleanup action and its tickets with one stamp. Returns the index of the stamp, or `undefined` if
+ * the session has ended.
  */
 export const append = (tx: TxView, session: SessionRef, cleanup: Unlock): number | undefined => {
   if (!isOpen(tx, session)) return undefined
@@ -71,8 +71,8 @@ export const request = (
 }
 
 /**
- * [10] Returns the ranges of all tickets that conflict with nodes, including those that wait. The limit is 1, since any
- * ticket is enough.
+ * [Try] Returns the ranges of all tickets that conflict with nodes, including those that wait. The limit is 1, since
+ * any ticket is enough.
  */
 export const conflictRanges = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Range> => {
   const ranges: Array<Range> = []
@@ -117,8 +117,8 @@ export const latestBlocker = (tx: TxView, tree: Key, nodes: ReadonlyArray<NodeMo
 }
 
 /**
- * [7] Returns the earlier tickets that conflict with a request, or `undefined` if its cleanup action is gone. Costs one
- * round trip.
+ * [Check] Returns the earlier tickets that conflict with a request, or `undefined` if its cleanup action is gone. Costs
+ * one round trip.
  */
 export const ticketsAhead = (
   tx: TxView,
@@ -139,7 +139,7 @@ export const ticketsAhead = (
 }
 
 /**
- * [7] A cheaper check for a request that is probably granted. It reads one range for each group of adjacent modes,
+ * [Check] A cheaper check for a request that is probably granted. It reads one range for each group of adjacent modes,
  * where `ticketsAhead` reads one for each mode. These ranges have later tickets too, so `false` proves nothing.
  */
 export const isSurelyGranted = (tx: TxView, actionKey: Key, tree: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
@@ -153,7 +153,7 @@ export const isSurelyGranted = (tx: TxView, actionKey: Key, tree: Key, nodes: Re
   return isFree(tx, ranges, actionKey) && tx.get(actionKey) !== undefined
 }
 
-/** [12] Deletes a cleanup action and its tickets. Returns false if they were gone. */
+/** [Release] Deletes a cleanup action and its tickets. Returns false if they were gone. */
 export const release = (tx: TxView, actionKey: Key): boolean => {
   const value = tx.get(actionKey)
   if (value === undefined) return false
@@ -174,7 +174,7 @@ export const releaseByNonce = (tx: TxView, sid: string, nonce: string): void => 
   }
 }
 
-/** [13] Reduces a request to `nodes`, with its old stamp. Returns false if the request is gone. */
+/** [Downgrade] Reduces a request to `nodes`, with its old stamp. Returns false if the request is gone. */
 export const downgrade = (tx: TxView, actionKey: Key, nodes: ReadonlyArray<NodeMode>): boolean => {
   const value = tx.get(actionKey)
   if (value === undefined) return false
@@ -243,7 +243,7 @@ interface Ticket {
 const actionKeyOf = ({ key, value }: Ticket): Key => Cells.actionPrefix(sidOfTicket(value)) + Cells.stampOf(key)
 
 /**
- * [15, 16] Applies an upgrade if no other request blocks it. Returns "wait" if one does. The transaction has then read
+ * [Upgrade] Applies an upgrade if no other request blocks it. Returns "wait" if one does. The transaction has then read
  * all that blocks the upgrade, so a `retry` wakes when that changes. Returns "gone" if the request no longer exists.
  *
  * `before` is what the holder relies on so far. The store may have stronger tickets than that, from an earlier upgrade
