@@ -2,6 +2,14 @@
  * Keeps an older client from losing fields that only the server knows. The client reads a value without them, so its
  * write would remove them. The server therefore merges the write with the stored value. Its own handle then does the
  * same for the fields of a release that is newer still. `collections/writes/sentFields.ts` has the opposite case.
+ *
+ * For example, the store has `{ n: 0, note: "x" }`, and a client that lacks `note` writes `{ n: 1 }`:
+ *
+ * 1. `findUnknown` encodes the stored value as the client knows it, `{ n: 0 }`, and whole. The two differ by `note`.
+ * 2. `mergeAt` applies the change from `{ n: 0 }` to `{ n: 1 }` to the whole value. That gives `{ n: 1, note: "x" }`.
+ * 3. `readsAsSent` verifies that the client would read this as `{ n: 1 }`. The server then writes it.
+ *
+ * If these objects are elements of an array, step 2 can't tell an edited element from a new one. The write then fails.
  */
 import * as Effect from "effect/Effect"
 import { format } from "effect/Formatter"
@@ -18,49 +26,95 @@ import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
 import type { Client, ClientSchemas } from "./ClientSchemas.ts"
 import type { Options } from "./Pairing.ts"
 
+type Outcome =
+  | { readonly _tag: "Write"; readonly value: unknown }
+  /** The merge can't tell where the unknown field at this path belongs in the new value. */
+  | { readonly _tag: "FieldLost"; readonly path: ReadonlyArray<string | number> }
+  /** A Schema has failed, as a check may with the kept fields. Or the client would not read back what it has sent. */
+  | { readonly _tag: "Mismatch" }
+
+type Refusal = Exclude<Outcome, { readonly _tag: "Write" }>
+
 type Parser = (value: unknown, options?: Options) => Effect.Effect<unknown, unknown, any>
 
 /** Tries without excess fields first. Otherwise a union may choose an earlier member, which drops some fields. */
 const exactly = (parse: Parser) => (value: unknown, options?: Options) =>
   Effect.catch(parse(value, { ...options, onExcessProperty: "error" }), () => parse(value, options))
 
-/** Returns the value to write, or the path of an unknown field that has no place in it, if known. */
-const merged = Effect.fnUntraced(function* (client: ClientSchemas, stored: unknown, value: unknown, place: Place) {
-  const { isItem, path = [], root = "value" } = place
-  const [whole, known] = (["whole", "known"] as const).map((purpose) => client.schemaAt([root, ...path], purpose))
-  const [encodeKnown, decode] = [exactly(Schema.encodeEffect(known!)), exactly(Schema.decodeEffect(whole!))]
-  let hasUnknown = false
-  const seen = yield* Effect.option(encodeKnown(stored, { onDrop: () => void (hasUnknown = true) }))
-  if (Option.isSome(seen) && !hasUnknown) return Result.succeed(value)
-  const all = yield* exactly(Schema.encodeEffect(whole!))(stored)
-  // Only the client's tests have failed. A write replaces a value that its client can't read at all.
-  if (Option.isNone(seen)) return Result.succeed(value)
-  // Decoding the call has filled in the defaults of the unknown fields. They may be all that the stored value has.
-  const refilled = yield* Effect.option(decode(seen.value))
-  if (Option.exists(refilled, (each) => isSameValue(each, stored, "asStored"))) return Result.succeed(value)
-  // A position does not identify an item of a list, so that merges like an element of an array.
-  const wrap = (side: unknown) => (isItem === true ? [side] : side)
-  const next = yield* encodeKnown(value)
-  const result = merge(wrap(all), wrap(seen.value), wrap(next), false)
-  if (Result.isFailure(result)) return Result.fail(result.failure.slice(isItem === true ? 1 : 0))
-  const written = yield* decode(isItem === true ? (result.success as [unknown])[0] : result.success)
-  // The client must read what it has sent. A cipher encodes that differently each time, so decoding has the last word.
-  const read = yield* encodeKnown(written)
-  if (isSameValue(read, next, "asStored") || looksSame(yield* decode(read), yield* decode(next), "asStored"))
-    return Result.succeed(written)
-  return Result.fail(undefined)
+/** These encode only as far as the fields stay visible, so not to JSON text or a ciphertext (`Pairing.ts`). */
+interface Parsers {
+  readonly encodeWhole: Parser
+  /** Drops the fields that the client lacks, and calls `onDrop` for each. Fails if the client rejects the value. */
+  readonly encodeKnown: Parser
+  readonly decode: Parser
+}
+
+const parsersAt = (client: ClientSchemas, { path = [], root = "value" }: Place): Parsers => {
+  const whole = client.schemaAt([root, ...path], "whole")
+  const known = client.schemaAt([root, ...path], "known")
+  return {
+    encodeWhole: exactly(Schema.encodeEffect(whole)),
+    encodeKnown: exactly(Schema.encodeEffect(known)),
+    decode: exactly(Schema.decodeEffect(whole))
+  }
+}
+
+/** Returns the stored value encoded with and without the unknown fields, or `undefined` if there are none to keep. */
+const findUnknown = Effect.fnUntraced(function* ({ decode, encodeKnown, encodeWhole }: Parsers, stored: unknown) {
+  let hasDropped = false
+  const known = yield* Effect.option(encodeKnown(stored, { onDrop: () => void (hasDropped = true) }))
+  if (Option.isSome(known) && !hasDropped) return undefined
+  // If this fails too, then `known` may have failed for another reason than the client's Schema. So refuse the write.
+  const whole = yield* encodeWhole(stored)
+  // A write replaces a value that its client can't read at all.
+  if (Option.isNone(known)) return undefined
+  // The unknown fields may have only their defaults. Decoding the call has already put those into the new value.
+  const refilled = yield* Effect.option(decode(known.value))
+  if (Option.exists(refilled, (each) => isSameValue(each, stored, "asStored"))) return undefined
+  return { whole, known: known.value }
 })
 
-const wouldLose = (
-  name: string,
-  { key, path = [], root = "value" }: Place,
-  field: ReadonlyArray<string | number> | undefined
-) => {
+/** Returns `sent` with the unknown fields, or the path of one that has no place in it. All values are encoded. */
+const mergeAt = ({ isItem }: Place, { known, whole }: Record<"known" | "whole", unknown>, sent: unknown) => {
+  if (isItem !== true) return merge(whole, known, sent, false)
+  // A position does not identify an item of a list, so that merges like an element of an array.
+  return Result.mapBoth(merge([whole], [known], [sent], false), {
+    onSuccess: (items) => (items as [unknown])[0],
+    onFailure: (path) => path.slice(1)
+  })
+}
+
+/** Whether the client would read `merged` as `sent`. A write may choose a union's member that knows a kept field. */
+const readsAsSent = Effect.fnUntraced(function* ({ decode, encodeKnown }: Parsers, merged: unknown, sent: unknown) {
+  const read = yield* encodeKnown(merged)
+  if (isSameValue(read, sent, "asStored")) return true
+  // A cipher encodes the same value differently each time, so decoding has the last word.
+  return looksSame(yield* decode(read), yield* decode(sent), "asStored")
+})
+
+/** Runs the three steps. If a Schema fails or throws, so does this, and the caller takes that for a `Mismatch`. */
+const decide = Effect.fnUntraced(function* (
+  client: ClientSchemas,
+  stored: unknown,
+  value: unknown,
+  place: Place
+): Effect.fn.Return<Outcome, unknown, any> {
+  const parsers = parsersAt(client, place)
+  const found = yield* findUnknown(parsers, stored)
+  if (found === undefined) return { _tag: "Write", value }
+  const sent = yield* parsers.encodeKnown(value)
+  const result = mergeAt(place, found, sent)
+  if (Result.isFailure(result)) return { _tag: "FieldLost", path: result.failure }
+  const merged = yield* parsers.decode(result.success)
+  return (yield* readsAsSent(parsers, merged, sent)) ? { _tag: "Write", value: merged } : { _tag: "Mismatch" }
+})
+
+const errorOf = (name: string, { key, path = [], root = "value" }: Place, refusal: Refusal) => {
   const subject = `The ${root}${key === undefined ? "" : ` at ${format(key)}`} of ${JSON.stringify(name)}`
   const what =
-    field === undefined
+    refusal._tag === "Mismatch"
       ? "has fields that this client does not know. With them, its write does not match the server's Schema"
-      : `has the field ${[...path, ...field].join(".")}, which this client does not know and its write would lose`
+      : `has the field ${[...path, ...refusal.path].join(".")}, which this client does not know and its write would lose`
   const advice = "Use a newer client, or discard what this one does not know by getAndSet or remove"
   return undecodable(`${subject} ${what}. Nothing was written. ${advice}`, { key: name })
 }
@@ -72,16 +126,17 @@ const wouldLose = (
 export const mergeOf = (name: string, client: Client): Merge | undefined => {
   if (client === "equal" || (client !== "opaque" && client.knowsAll) || name === permissionsMap) return undefined
   return Effect.fnUntraced(function* (read: Effect.Effect<Option.Option<unknown>, any, any>, value: any, place: Place) {
-    // A `set` also replaces a value that the server can't read.
+    // A `set` also replaces a value that the server can't read. An update, which has read the value, fails instead.
     const stored = yield* place.wasRead === true
       ? read
       : Effect.catchReason(read, "StoreError", "Undecodable", () => Effect.succeedNone)
+    // A write of `undefined` removes the value, such as a part of a document, and its unknown fields with it.
     if (Option.isNone(stored) || value === undefined) return value
     if (client === "opaque") return yield* outdated(name, "the server can't tell which fields the client knows")
-    const result = yield* Effect.mapError(
-      catchDecoderDefect(merged(client, stored.value, value, place), Effect.fail),
-      () => wouldLose(name, place, undefined)
+    const outcome = yield* Effect.orElseSucceed(
+      catchDecoderDefect(decide(client, stored.value, value, place), Effect.fail),
+      (): Outcome => ({ _tag: "Mismatch" })
     )
-    return Result.isSuccess(result) ? result.success : yield* wouldLose(name, place, result.failure)
+    return outcome._tag === "Write" ? outcome.value : yield* errorOf(name, place, outcome)
   })
 }
