@@ -19,7 +19,9 @@ import type { Described, Path } from "../../collections/Kind.ts"
 import type { Shapes, Signature } from "../../protocol/calls/signatures.ts"
 import { Unconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
-import { fieldsText, hasCheckOfFields, Pairing, type Purpose } from "./Pairing.ts"
+import { hasCheckOfFields } from "./acceptance.ts"
+import { haveSameFields } from "./counterparts.ts"
+import { Pairing, type Purpose } from "./Pairing.ts"
 import { cachedByText, isTooLong } from "./verdicts.ts"
 
 export class ClientSchemas {
@@ -38,7 +40,7 @@ export class ClientSchemas {
     this.own = own
     this.shape = client!
     this.layouts = new Layouts(client!)
-    this.knowsAll = fieldsText(server!) === fieldsText(client!)
+    this.knowsAll = haveSameFields(server!, client!)
     this.readsAll = jsonDifferences(server!, client!, "").length === 0 && (this.knowsAll || !hasCheckOfFields(client!))
   }
 
