@@ -247,6 +247,14 @@ it.each<readonly [string, server: Any, client: Any, stored: unknown, written: un
     { n: 1, at: "1970-01-01" },
     { n: 1, x: "x", at: new Date(0) }
   ],
+  [
+    "that a check of the client would reject",
+    New,
+    Old.check(Schema.isMaxProperties(1)),
+    { n: 0, x: "x" },
+    { n: 1 },
+    { n: 1, x: "x" }
+  ],
   ["in an Option", ...inside(Schema.Option, Option.some)],
   ["in a union with type tags", ...inside((part) => Union([part, Schema.Record(String, String), Schema.Date]), same)],
   [

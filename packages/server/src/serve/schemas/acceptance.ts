@@ -51,10 +51,6 @@ const testOfNewChecks = (own: ReadonlyArray<string>, client: ReadonlyArray<strin
   return (value) => (passes(value) ? ifPassed : "rejected")
 }
 
-/** Tests the checks of the node itself. */
-export const testOfChecks = (own: Shape, client: Shape): Test | undefined =>
-  testOfNewChecks(checksOf(own), checksOf(client))
-
 /** Whether a check of this node may look at the fields below it. A check of a length or a size does not. */
 const checksFields = (shape: Shape): boolean =>
   shape.t === "coded"
@@ -64,9 +60,16 @@ const checksFields = (shape: Shape): boolean =>
 export const hasCheckOfFields = (shape: Shape): boolean =>
   checksFields(shape) || childrenOf(shape).some(hasCheckOfFields)
 
-/** The client drops unknown fields before its checks run. So even a shared check may fail there, such as `isUnique`. */
+/**
+ * The client drops unknown fields before its checks run, so a check may give another result there. Even a shared
+ * `isUnique` may fail, and `isMaxProperties` may pass.
+ */
 export const testOfDroppedFields = (own: Shape, client: Shape): Test | undefined =>
   checksFields(client) && !haveSameFields(own, client) ? alwaysUncertain : undefined
+
+/** Tests the checks of the node itself. */
+export const testOfChecks = (own: Shape, client: Shape): Test | undefined =>
+  testOfDroppedFields(own, client) ?? testOfNewChecks(checksOf(own), checksOf(client))
 
 /** The kinds whose values are their own JSON. */
 const nativeKinds = ["String", "Number", "Boolean", "Null"]
