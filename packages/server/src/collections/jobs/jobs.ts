@@ -78,16 +78,9 @@ import {
   signed,
   type Types
 } from "../Kind.ts"
-import {
-  connectionStateOf,
-  Dropped,
-  type LeaseCalls,
-  type HeldLease,
-  leaseLost,
-  remoteHandlers,
-  slotLeases,
-  type WithLease
-} from "../leases/leases.ts"
+import type { HeldLease } from "../leases/HeldLease.ts"
+import { Dropped, type LeaseCalls, leaseLost, type WithLease } from "../leases/leases.ts"
+import { connectionStateOf, remoteHandlers, slotLeases } from "../leases/remoteHandlers.ts"
 import { SchemaDigest } from "../leases/SchemaDigest.ts"
 
 const ChildPage = Schema.Struct({

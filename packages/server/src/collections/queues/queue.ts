@@ -24,15 +24,9 @@ import { deadLetterFields, deadLetterMethods, deadLetterTable } from "../leases/
 import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leases/exchanges.ts"
 import { limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
-import {
-  deliveryOf,
-  Dropped,
-  type LeaseCalls,
-  type HeldLease,
-  remoteHandlers,
-  runRemoteWorker,
-  type WithLease
-} from "../leases/leases.ts"
+import type { HeldLease } from "../leases/HeldLease.ts"
+import { Dropped, type LeaseCalls, type WithLease } from "../leases/leases.ts"
+import { deliveryOf, remoteHandlers, runRemoteWorker } from "../leases/remoteHandlers.ts"
 import { retryDelayedMethod, retryDelayedTable } from "../leases/retryDelayed.ts"
 import { SchemaDigest } from "../leases/SchemaDigest.ts"
 import { allValues, readFirst, upTo } from "../writes/readFirst.ts"

@@ -31,7 +31,7 @@ import {
 } from "@weft/domain/internal/client"
 import { beginWait } from "../../client/outageRetries.ts"
 import { isOutage } from "@weft/domain/internal/errors"
-import { connectionStateOf } from "../leases/leases.ts"
+import { connectionStateOf } from "../leases/remoteHandlers.ts"
 import { Grant, requestFields, requesting } from "../locks/fields.ts"
 import { anyLock, type Queue } from "../locks/RemoteHold.ts"
 import { releaseCall } from "../locks/sessionTable.ts"
