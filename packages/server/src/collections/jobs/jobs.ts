@@ -78,8 +78,8 @@ import {
   signed,
   type Types
 } from "../Kind.ts"
-import type { HeldLease } from "../leases/HeldLease.ts"
-import { Dropped, type LeaseCalls, leaseLost, type WithLease } from "../leases/leases.ts"
+import { type HeldLease, leaseLost } from "../leases/HeldLease.ts"
+import { Dropped, type LeaseCalls, type WithLease } from "../leases/leases.ts"
 import { connectionStateOf, remoteHandlers, slotLeases } from "../leases/remoteHandlers.ts"
 import { SchemaDigest } from "../leases/SchemaDigest.ts"
 

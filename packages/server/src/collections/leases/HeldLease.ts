@@ -16,7 +16,7 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { isInTransaction } from "@weft/domain/internal"
-import { type Decision, isTraced, Owner } from "@weft/domain/internal/client"
+import { type Decision, isTraced, LeaseLost, Owner } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
 import type { ClientSession } from "../../client/ClientSession.ts"
@@ -44,6 +44,13 @@ export const mayShareCalls = (fiber: Fiber.Fiber<unknown, unknown>): boolean =>
   fiber.getRef(RemoteFences).length + Object.keys(fiber.getRef(RpcClient.CurrentHeaders)).length === 0 &&
   !isTraced(fiber) &&
   !isInTransaction(fiber.context)
+
+/** The error for a call, such as `complete`, that names a lease which is no longer held. */
+export const leaseLost = (collection: string, job?: string): LeaseLost => {
+  const work = job === undefined ? "The job, item or tuple" : `Job ${JSON.stringify(job)}`
+  const message = `${work} of ${JSON.stringify(collection)} no longer belongs to this handler. It was completed, requeued or removed, or its client lost its lease. Nothing was done`
+  return new LeaseLost({ id: job, message })
+}
 
 export class HeldLease<A, B> {
   readonly item: A

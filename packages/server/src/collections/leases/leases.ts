@@ -13,7 +13,6 @@
 import type * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
-import { LeaseLost } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { ClientSession } from "../../client/ClientSession.ts"
 import type { Remote } from "../../client/Remote.ts"
@@ -37,13 +36,6 @@ export const LeaseName = Schema.Struct({
 export type WithLease = {
   /** Identifies this lease. Send it to a function that calls `ServerFunction.complete`. */
   readonly lease: typeof LeaseName.Type
-}
-
-/** The error for a call, such as `complete`, that names a lease which has ended. */
-export const leaseLost = (collection: string, job?: string): LeaseLost => {
-  const work = job === undefined ? "The job, item or tuple" : `Job ${JSON.stringify(job)}`
-  const message = `${work} of ${JSON.stringify(collection)} no longer belongs to this handler. It was completed, requeued or removed, or its client lost its lease. Nothing was done`
-  return new LeaseLost({ id: job, message })
 }
 
 /** The Schema of a result that the queue does not keep. It sends `null` in the place of any value. */
