@@ -37,6 +37,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/transfers.ts"))
   },
+  neighbour: {
+    title: "a client's server functions on PostgreSQL beside an unrelated writer, against effect/rpc with plain SQL",
+    needs: [postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/neighbour.ts"))
+  },
   burst: {
     title: "a burst on a hot key while requests keep arriving, beside SQL with row locks",
     needs: [postgres],

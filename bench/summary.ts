@@ -53,6 +53,26 @@ const remoteWorker = (work: string): Row =>
     "Redis, a backlog, 1 remote worker with 64 handlers"
   )
 
+const twoServers = row(
+  [
+    "running jobs through 2 servers, 16 handlers at each",
+    "Weft servers on PostgreSQL",
+    "2 processes of pg-boss, with batches of 16"
+  ],
+  "postgres",
+  "a backlog of 30,000, 2 servers with a remote worker each, beside pg-boss"
+)
+
+const besideWriter = row(
+  [
+    "server functions, 64 callers, beside an unrelated writer",
+    "a Weft server on PostgreSQL",
+    "`effect/rpc` with one SQL statement"
+  ],
+  "neighbour",
+  "functions of a server on PostgreSQL, 64 callers, beside an unrelated writer"
+)
+
 const far = "1 ms each way, 4 processes"
 
 export const rows: ReadonlyArray<Row> = [
@@ -88,6 +108,7 @@ export const rows: ReadonlyArray<Row> = [
     "transfers",
     `Weft on PostgreSQL, ${far}, transactions`
   ),
+  besideWriter,
   orders("transactions: orders, 4 warm processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, warm`),
   orders("the same with 64 callers instead of 16", "PostgreSQL", `Weft on PostgreSQL, ${far}, 64 callers`),
   orders("orders, 4 cold processes", "PostgreSQL", `Weft on PostgreSQL, ${far}, plain, cold`),
@@ -120,6 +141,7 @@ export const rows: ReadonlyArray<Row> = [
     "postgres",
     "a backlog of 90,000, 4 workers, beside pg-boss"
   ),
+  twoServers,
   row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
   row(
     ["a worker runs jobs: with 1 handler; with 16", "Redis", "BullMQ"],
@@ -165,6 +187,7 @@ export const readmeRows: ReadonlyArray<Row> = [
     "embedded",
     "typed calls, set, 64 callers"
   ),
+  besideWriter,
   row(["adding jobs, 16 callers", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
   row(
     ["running jobs, 1 handler (the default)", "Redis", "BullMQ, with 1 handler"],
@@ -176,7 +199,8 @@ export const readmeRows: ReadonlyArray<Row> = [
     "jobs",
     "Redis, a backlog, 1 worker with 16 handlers"
   ),
-  remoteWorker("running jobs over typed RPC, 64 handlers")
+  remoteWorker("running jobs over typed RPC, 64 handlers"),
+  twoServers
 ]
 
 /** The rows of each document, by its path in the repository. */

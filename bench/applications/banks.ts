@@ -2,7 +2,7 @@
 import { type Application, CALLERS, range } from "../support/callers.ts"
 import type { Address } from "../support/systems.ts"
 
-export type Style = "transactions" | "functions" | "SQL"
+export type Style = "transactions" | "functions" | "functions on classes" | "SQL" | "effect/rpc"
 
 export interface Transfer {
   readonly from: number
@@ -15,16 +15,14 @@ interface Bank extends Pick<Application<ReadonlyArray<number>, never>, "load" | 
 }
 
 const weft = async (address: Address, style: Style, count: number): Promise<Bank> => {
-  const { accounts, transfer } = await import("./transfersWeft.ts")
+  const { balances, open, transfer } = await (style === "functions on classes"
+    ? import("./neighbourWeft.ts")
+    : import("./transfersWeft.ts"))
   const { onWholeStore, openStoreAt, serverUrl } = await import("../support/store.ts")
   const [Effect, { chunksOf }] = await Promise.all([import("effect/Effect"), import("effect/Array")])
   const data = {
-    load: () =>
-      onWholeStore(
-        address,
-        Effect.forEach(chunksOf(range(count), 2000), (ids) => accounts.setMany(ids.map((id) => [id, 0])))
-      ),
-    stored: () => onWholeStore(address, accounts.values())
+    load: () => onWholeStore(address, Effect.forEach(chunksOf(range(count), 2000), open)),
+    stored: () => onWholeStore(address, balances())
   }
   if (style === "transactions") {
     const { counts, run } = await openStoreAt(address)
@@ -55,6 +53,18 @@ const byHand = async ({ port }: Address, count: number): Promise<Bank> => {
   }
 }
 
+const overRpc = async ({ port }: Address, count: number): Promise<Bank> => {
+  const { remote, run } = await (await import("./neighbourRpc.ts")).client(port)
+  return {
+    counts: () => ({}),
+    load: () => run(remote.open({ count })),
+    stored: () => run(remote.balances()),
+    transfer: (given) => run(remote.transfer(given))
+  }
+}
+
 /** Opens a bank with `count` accounts. */
-export const openBank = (address: Address, style: Style, count: number): Promise<Bank> =>
-  style === "SQL" ? byHand(address, count) : weft(address, style, count)
+export const openBank = (address: Address, style: Style, count: number): Promise<Bank> => {
+  if (style === "SQL") return byHand(address, count)
+  return style === "effect/rpc" ? overRpc(address, count) : weft(address, style, count)
+}

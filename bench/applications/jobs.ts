@@ -9,8 +9,16 @@ import { until } from "../../packages/backends/test/services/kit.ts"
 import { latencies, type Measure, type Workload } from "../lib.ts"
 import { CALLERS, rateOfCallers, withCounts } from "../support/callers.ts"
 import { type Child, withChildren } from "../support/children.ts"
-import { type Counts, growth, now, sum } from "../support/counts.ts"
-import { onSystem, type Options, postgresQueues, type System, type WeftSystem } from "../support/systems.ts"
+import { type Counts, growth, now, sum, together } from "../support/counts.ts"
+import {
+  onSystem,
+  type Options,
+  postgresQueues,
+  type Started,
+  type System,
+  type WeftSystem,
+  withWeftServer
+} from "../support/systems.ts"
 import type { Api, Settings } from "./jobsChild.ts"
 
 /** A worker has reached its speed after so many jobs, because V8 has then optimized its code. */
@@ -176,10 +184,44 @@ const onPostgres = (name: string, scenario: Scenario, workers: number, peers: Re
   }))
 }
 
+const smallBacklog = backlogOf(30_000)
+
+/** Starts a server on the store, and so many clients of it. */
+const withClients = (
+  store: Started,
+  count: number,
+  use: (clients: ReadonlyArray<Child<Api>>, serverCounts: Started["counts"]) => Promise<Measure>
+) =>
+  withWeftServer(store, join(import.meta.dirname, "jobsServed.ts"), ({ address, counts }) =>
+    withChildren<Api, Measure>(
+      { program, settings: { address, handlers: HANDLERS } satisfies Settings, count },
+      (clients) => use(clients, counts)
+    )
+  )
+
+/** Each server is 1 ms from PostgreSQL, and has one remote worker. Both take from the head of the same queue. */
+const throughTwoServers = (seconds: number, scale: number) =>
+  onSystem({ system: "Weft on PostgreSQL", delayMillis: 1 }, (store) =>
+    withClients(store, 2, ([producer, first], firstCounts) =>
+      withClients(store, 1, ([second], secondCounts) => {
+        const serverCounts = together(store.counts, firstCounts, secondCounts)
+        return smallBacklog({ producer: producer!, workers: [first!, second!], serverCounts }, seconds, scale)
+      })
+    )
+  )
+
 /** A part of the benchmark `postgres`. */
 export const postgresWorkloads: ReadonlyArray<Workload> = [
   ...onPostgres("64 callers add jobs", addingBy(64), 0, ["graphile-worker", "pg-boss"]),
   ...onPostgres("a backlog of 90,000, 4 workers", backlog, 4, postgresQueues).map((workload) =>
     workload.peer?.name === "pg-boss" ? { ...workload, goal: 1.3 } : workload
-  )
+  ),
+  {
+    name: "a backlog of 30,000, 2 servers with a remote worker each, beside pg-boss",
+    unit: "perSecond",
+    ours: { name: "DJobs", run: throughTwoServers },
+    peer: { name: "pg-boss", run: measuring(smallBacklog, 2, { system: "pg-boss", delayMillis: 1 }) },
+    // If the servers conflict, a job needs more than one round trip.
+    bounds: [{ of: "roundTrips", max: 0.6 }]
+  }
 ]

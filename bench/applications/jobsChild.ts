@@ -68,6 +68,7 @@ export interface Settings {
 
 const { address, handlers } = childSettings() as Settings
 const queues: { readonly [_ in System]?: (address: Address, handlers: number) => Promise<Jobs> } = {
+  "served from PostgreSQL": typedClient,
   "served from Redis": typedClient,
   BullMQ: bullMq,
   "graphile-worker": graphileWorker,

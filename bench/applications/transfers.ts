@@ -20,12 +20,19 @@ const check = (balances: ReadonlyArray<number>, added: ReadonlyArray<ReadonlyArr
   )
 
 const FEW = 10
-const MANY = 100_000
+export const MANY = 100_000
+
+export const loadOf = (style: Style, accounts: number) => ({
+  program,
+  settings: { accounts, style },
+  warmUpOperations: style === "SQL" ? 0 : 6000,
+  check
+})
 
 const measuring = (system: System, style: Style, accounts: number) =>
   rateOfApplication(
     { system, delayMillis: 1, module: style === "functions" ? module : undefined },
-    { program, processes: 4, settings: { accounts, style }, warmUpOperations: style === "SQL" ? 0 : 6000, check }
+    { ...loadOf(style, accounts), processes: 4 }
   )
 
 const byHand = (accounts: number) => ({

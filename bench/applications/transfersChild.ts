@@ -1,4 +1,4 @@
-/** A process with callers, for `transfers.ts`. */
+/** A process with callers, for `transfers.ts` and `neighbour.ts`. */
 import { serveApplication, below, range } from "../support/callers.ts"
 import { childSettings } from "../support/children.ts"
 import type { Address } from "../support/systems.ts"

@@ -6,6 +6,10 @@ import * as ServerFunction from "@weft/server/ServerFunction"
 
 export const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
 
+export const open = (ids: ReadonlyArray<number>) => accounts.setMany(ids.map((id) => [id, 0]))
+
+export const balances = () => accounts.values()
+
 export const transfer = ServerFunction.make("transfer", {
   payload: { from: Schema.Int, to: Schema.Int, cents: Schema.Int },
   success: Schema.Void,

@@ -2,8 +2,6 @@
  * The peer of typed calls: `effect/rpc` over TCP, whose handlers call the same collections. It does not order its
  * calls, and a retry would take effect twice.
  */
-import * as NodeSocket from "@effect/platform-node/NodeSocket"
-import * as NodeSocketServer from "@effect/platform-node/NodeSocketServer"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
@@ -11,10 +9,10 @@ import * as Option from "effect/Option"
 import * as Rpc from "effect/rpc/Rpc"
 import * as RpcClient from "effect/rpc/RpcClient"
 import * as RpcGroup from "effect/rpc/RpcGroup"
-import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import * as RpcServer from "effect/rpc/RpcServer"
 import * as Schema from "effect/Schema"
 import * as Scope from "effect/Scope"
+import { clientProtocol, serverProtocol } from "../support/rpc.ts"
 import { anyKey, anyUser, type Driver, inFibers, User } from "./model.ts"
 import { inbox, users } from "./weft.ts"
 
@@ -32,18 +30,11 @@ const handlers = group.toLayer({
   take: () => Effect.orDie(inbox.take)
 })
 
-const addressOf = (port: number) => ({ host: "127.0.0.1", port, noDelay: true })
-
 export const server = (port: number) =>
-  RpcServer.layer(group, { disableTracing: true }).pipe(
-    Layer.provide([handlers, RpcServer.layerProtocolSocketServer]),
-    Layer.provide([RpcSerialization.layerNdjson, NodeSocketServer.layer(addressOf(port))])
-  )
+  Layer.provide(RpcServer.layer(group, { disableTracing: true }), [handlers, serverProtocol(port)])
 
 export const client = async (port: number): Promise<Driver["run"]> => {
-  const runtime = ManagedRuntime.make(
-    Layer.provide(RpcClient.layerProtocolSocket(), [RpcSerialization.layerNdjson, NodeSocket.layerNet(addressOf(port))])
-  )
+  const runtime = ManagedRuntime.make(clientProtocol(port))
   const remote = await runtime.runPromise(
     Scope.provide(RpcClient.make(group, { disableTracing: true }), Scope.makeUnsafe())
   )

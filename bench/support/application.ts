@@ -2,7 +2,7 @@
 import type { Measure } from "../lib.ts"
 import { type ApplicationApi, type Plan, rateOfCallers, warmUpByCount } from "./callers.ts"
 import { type Child, withChildren } from "./children.ts"
-import { onSystem, type Options } from "./systems.ts"
+import { onSystem, type Options, type Started } from "./systems.ts"
 
 export interface Load<Stored, Acknowledged> {
   /** Calls `answerAs`. Its settings are the system's address and `settings`. */
@@ -19,22 +19,30 @@ export interface Load<Stored, Acknowledged> {
   readonly check: (stored: Stored, acknowledged: ReadonlyArray<Acknowledged>) => void
 }
 
-/** Operations per second. */
+/** Operations per second on a system that has been started. */
+export const rateOn = <Stored, Acknowledged>(
+  { address, counts }: Started,
+  load: Load<Stored, Acknowledged>,
+  seconds: number,
+  scale: number
+): Promise<Measure> => {
+  const { callers, check, processes, program, settings, warmUpOperations = 0, warmUps = 1 } = load
+  const use = async (children: ReadonlyArray<Child<ApplicationApi<Stored, Acknowledged>>>) => {
+    const first = children[0]!
+    await first.call("load")
+    await Promise.all(children.map((child) => child.call("prepare")))
+    const each = children.map((child) => (plan: Plan) => child.call("run", plan))
+    await warmUpByCount(each, warmUpOperations * scale, callers)
+    const measure = await rateOfCallers(each, counts, { seconds, scale: scale * warmUps, callers })
+    const acknowledged = await Promise.all(children.map((child) => child.call("acknowledged")))
+    check(await first.call("stored"), acknowledged)
+    return measure
+  }
+  return withChildren({ program, settings: { ...address, ...settings }, count: processes }, use)
+}
+
+/** The same on a new system. */
 export const rateOfApplication =
   <Stored, Acknowledged>(options: Options, load: Load<Stored, Acknowledged>) =>
   (seconds: number, scale: number): Promise<Measure> =>
-    onSystem(options, ({ address, counts }) => {
-      const { callers, check, processes, program, settings, warmUpOperations = 0, warmUps = 1 } = load
-      const use = async (children: ReadonlyArray<Child<ApplicationApi<Stored, Acknowledged>>>) => {
-        const first = children[0]!
-        await first.call("load")
-        await Promise.all(children.map((child) => child.call("prepare")))
-        const each = children.map((child) => (plan: Plan) => child.call("run", plan))
-        await warmUpByCount(each, warmUpOperations * scale, callers)
-        const measure = await rateOfCallers(each, counts, { seconds, scale: scale * warmUps, callers })
-        const acknowledged = await Promise.all(children.map((child) => child.call("acknowledged")))
-        check(await first.call("stored"), acknowledged)
-        return measure
-      }
-      return withChildren({ program, settings: { ...address, ...settings }, count: processes }, use)
-    })
+    onSystem(options, (started) => rateOn(started, load, seconds, scale))

@@ -15,6 +15,12 @@ export const sum = (all: ReadonlyArray<Counts>): Counts => {
   return totals
 }
 
+/** Asks several sources at the same time, and adds their counters. */
+export const together =
+  (...sources: ReadonlyArray<() => Promise<Counts>>) =>
+  async (): Promise<Counts> =>
+    sum(await Promise.all(sources.map((counts) => counts())))
+
 /** Returns how much each counter has grown, divided by a number of operations. */
 export const growth = (before: Counts, after: Counts, operations = 1): Counts =>
   Object.fromEntries(Object.entries(after).map(([name, count]) => [name, (count - (before[name] ?? 0)) / operations]))

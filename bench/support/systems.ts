@@ -1,12 +1,12 @@
 /** Starts what a system needs for one measurement: a directory, a server, and a network with a delay. */
 import { once } from "node:events"
 import { connect } from "node:net"
-import { join } from "node:path"
+import { dirname, join } from "node:path"
 import { freePort, Running, until } from "../../packages/backends/test/services/kit.ts"
 import { createData, handOver, PostgresServer } from "../../packages/backends/test/services/postgres.ts"
 import { SlowDisk } from "../../packages/backends/test/services/slowDisk.ts"
 import { onServer as onRedis } from "../servers/redis.ts"
-import { type Counts, cpuMicrosOf, sum } from "./counts.ts"
+import { type Counts, cpuMicrosOf, together } from "./counts.ts"
 import { inDirectory } from "./disk.ts"
 import { postgresUrl } from "./postgresUrl.ts"
 import { withProxy } from "./proxy.ts"
@@ -128,9 +128,7 @@ const withServer = async <A>(options: Options, directory: string, path: string, 
   const serve =
     (urlOf: (port: number) => string): Use<A> =>
     (storePort, storeCounts) =>
-      served(urlOf(storePort), options, directory, (port, counts) =>
-        use(port, async () => sum([await counts(), await storeCounts()]))
-      )
+      served(urlOf(storePort), options, directory, (port, counts) => use(port, together(counts, storeCounts)))
   if (system === "served from PostgreSQL") return postgres(options, directory, serve(postgresUrl))
   if (system === "served from Redis")
     return redis(
@@ -142,19 +140,41 @@ const withServer = async <A>(options: Options, directory: string, path: string, 
   return served(`file:${path}`, options, directory, use)
 }
 
+/**
+ * Runs `use` beside one more `weft serve` on a started PostgreSQL. `module` must export `engineCounts`. The counts are
+ * only those of this server.
+ */
+export const withWeftServer = async <A>(
+  { address }: Started,
+  module: string,
+  use: (server: Started) => Promise<A>
+): Promise<A> => {
+  const { withEngineCounts } = await import("./engineCounts.ts")
+  const system = "served from PostgreSQL"
+  return served(postgresUrl(address.port), { system, module }, dirname(address.path), (port, counts) =>
+    withEngineCounts(port, (ofEngine) =>
+      use({ address: { ...address, system, port }, counts: together(ofEngine, counts) })
+    )
+  )
+}
+
+/** Puts a network before a started system, with this delay each way. */
+export const atDistance = <A>(
+  { address, counts }: Started,
+  delayMillis: number,
+  use: (distant: Started) => Promise<A>
+): Promise<A> =>
+  withProxy(address.port, delayMillis, (proxy) =>
+    use({ address: { ...address, port: proxy.port }, counts: async () => ({ ...(await counts()), ...proxy.counts }) })
+  )
+
 /** Runs `use` beside a new, empty system. */
 export const onSystem = <A>(options: Options, use: (started: Started) => Promise<A>): Promise<A> =>
   inDirectory((directory) => {
     const { delayMillis, system } = options
     const path = join(directory, "data")
-    return withServer(options, directory, path, (port, counts) =>
-      delayMillis === undefined
-        ? use({ address: { system, path, port }, counts })
-        : withProxy(port, delayMillis, (proxy) =>
-            use({
-              address: { system, path, port: proxy.port },
-              counts: async () => ({ ...(await counts()), ...proxy.counts })
-            })
-          )
-    )
+    return withServer(options, directory, path, (port, counts) => {
+      const started = { address: { system, path, port }, counts }
+      return delayMillis === undefined ? use(started) : atDistance(started, delayMillis, use)
+    })
   })

@@ -19,7 +19,8 @@ import { withoutRedis } from "../../packages/backends/test/services/redis.ts"
 /** Workloads by the start of their name. All others need several processes, which take seconds to start. */
 const samples: ReadonlyArray<readonly [benchmark: string, workload: string]> = [
   ["retwis", "file, by an index"],
-  ...(isFullScale ? [["transfers", "served, 1 ms each way, 4 processes, functions"] as const] : [])
+  ...(isFullScale ? [["transfers", "served, 1 ms each way, 4 processes, functions"] as const] : []),
+  ...(isFullScale ? [["neighbour", "functions"] as const] : [])
 ]
 
 /**
