@@ -65,7 +65,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/progress.test.ts",
   "packages/domain/test/work/workflows/removal.test.ts",
   "packages/domain/test/work/workflows/resumeAndInterrupt.test.ts",
-  "packages/domain/test/work/workflows/scheduling.test.ts",
+  "packages/domain/test/work/workflows/scheduling/permits.test.ts",
   "packages/domain/test/work/workflows/sleepingSteps.test.ts",
   "packages/domain/test/work/workflows/spuriousCommands.test.ts",
   "packages/domain/test/work/workflows/compensation.test.ts",
