@@ -13,7 +13,7 @@ import * as DJobs from "../../src/work/jobs/DJobs.ts"
 import { Prng } from "../../testing/Prng.ts"
 import { Sim } from "../../testing/Sim.ts"
 import { until } from "../support/until.ts"
-import { farStore } from "./verify/support/farStore.ts"
+import { farStore, type Link } from "./verify/support/farStore.ts"
 
 const value = Schema.Int
 const accounts = DMap.make("accounts", { key: Schema.Tuple([Schema.Int, Schema.Int]), value })
@@ -47,12 +47,20 @@ const loadsOf = (replica: number, prng: Prng) => {
 type Load = Exclude<keyof ReturnType<typeof loadsOf>, "setUp">
 type Neighbour = "writer" | "replica"
 
-/** Returns the round trips and the attempts of one call. */
+/** Returns the round trips, the commits and the attempts of one call. */
 const costOf = Effect.fnUntraced(function* (load: Load, neighbour?: Neighbour) {
   const prng = new Prng(1)
   const open = farStore()
   const startReplica = Effect.fnUntraced(function* (replica: number) {
-    const { counts, run, stats } = yield* open({ hasCache: true, millis: () => 0.9 + prng.unit() / 5 })
+    let commits = 0
+    const wrap: Link["wrap"] = (backend) => ({
+      ...backend,
+      commit: (requests) => {
+        commits += requests.length
+        return backend.commit(requests)
+      }
+    })
+    const { counts, run, stats } = yield* open({ hasCache: true, millis: () => 0.9 + prng.unit() / 5, wrap })
     const loads = loadsOf(replica, prng)
     yield* run(loads.setUp)
     let done = 0
@@ -69,7 +77,7 @@ const costOf = Effect.fnUntraced(function* (load: Load, neighbour?: Neighbour) {
     return (calls: number) =>
       Effect.map(
         until(() => done >= calls, { pause: Effect.sleep(1) }),
-        () => ({ done, roundTrips: counts.calls, attempts: stats.attempts })
+        () => ({ done, roundTrips: counts.calls, commits, attempts: stats.attempts })
       )
   })
   if (neighbour === "writer") yield* Effect.forkScoped((yield* open()).run(Effect.forever(unrelated.set(0, 0))))
@@ -77,22 +85,25 @@ const costOf = Effect.fnUntraced(function* (load: Load, neighbour?: Neighbour) {
   const after = yield* startReplica(0)
   const [from, to] = [yield* after(warmUpCalls), yield* after(warmUpCalls + measuredCalls)]
   const perCall = (name: keyof typeof to) => (to[name] - from[name]) / (to.done - from.done)
-  return { roundTrips: perCall("roundTrips"), attempts: perCall("attempts") }
+  return { roundTrips: perCall("roundTrips"), commits: perCall("commits"), attempts: perCall("attempts") }
 }, Effect.scoped)
 
-const loads: ReadonlyArray<Load> = [
-  "updates of 4 hot keys",
-  "updates of hot keys that add a job",
-  "inserts that are numbered in order",
-  "takes in a transaction"
+/** Each load, and the most round trips that a call may take alone. A key that is not in the cache costs a read. */
+const loads: ReadonlyArray<readonly [Load, number]> = [
+  ["updates of 4 hot keys", 0.3],
+  ["updates of hot keys that add a job", 0.3],
+  ["inserts that are numbered in order", 1.1],
+  ["takes in a transaction", 0.5]
 ]
 
-it.each(loads)("%s cost hardly more round trips and attempts beside a writer or a replica", async (load) => {
+it.each(loads)("%s cost hardly more beside a writer or a replica than alone", async (load, maxRoundTrips) => {
   const measure = (neighbour?: Neighbour) => new Sim({ idleIterations: 1 }).run(Effect.orDie(costOf(load, neighbour)))
   const alone = await measure()
+  expect(alone.roundTrips).toBeLessThan(maxRoundTrips)
+  expect(alone.commits).toBeLessThan(1.1)
   for (const neighbour of ["writer", "replica"] as const) {
     const beside = await measure(neighbour)
-    expect(beside.roundTrips, neighbour).toBeLessThan(1.25 * alone.roundTrips)
-    expect(beside.attempts, neighbour).toBeLessThan(1.25 * alone.attempts)
+    for (const count of ["roundTrips", "commits", "attempts"] as const)
+      expect(beside[count], `${count} beside a ${neighbour}`).toBeLessThan(1.25 * alone[count])
   }
 })
