@@ -34,24 +34,28 @@ const concurrently = (call: Calls, count: number): Calls => Effect.replicateEffe
 const inTurn = (...calls: ReadonlyArray<Calls>): Calls => Effect.all(calls)
 
 /** Returns the counts of `measured`. The store reads immediately, and takes time to commit, as a file does. */
-const countsOf = (before: Calls, measured: Calls) =>
-  withApi(api, function* ({ connect, serve }) {
-    yield* serve("server", undefined, (store) => ({
-      ...store,
-      sync: undefined,
-      capabilities: { ...store.capabilities, reach: "host" },
-      commit: (requests) => {
-        const isEntry = (write: object) => "key" in write && String(write.key).includes(callMaps.pipelines)
-        counts.entryWrites += requests.filter(({ writes }) => writes.some(isEntry)).length
-        return Effect.delay(store.commit(requests), 0.2)
-      }
-    }))
-    const { use } = yield* connect("server")
-    yield* use(before)
-    counts.runs = counts.entryWrites = 0
-    yield* use(measured)
-    return { ...counts }
-  })
+const countsOf = (before: Calls, measured: Calls, taskMillis?: number) =>
+  withApi(
+    api,
+    function* ({ connect, serve }) {
+      yield* serve("server", undefined, (store) => ({
+        ...store,
+        sync: undefined,
+        capabilities: { ...store.capabilities, reach: "host" },
+        commit: (requests) => {
+          const isEntry = (write: object) => "key" in write && String(write.key).includes(callMaps.pipelines)
+          counts.entryWrites += requests.filter(({ writes }) => writes.some(isEntry)).length
+          return Effect.delay(store.commit(requests), 0.2)
+        }
+      }))
+      const { use } = yield* connect("server")
+      yield* use(before)
+      counts.runs = counts.entryWrites = 0
+      yield* use(measured)
+      return { ...counts }
+    },
+    { taskMillis }
+  )
 
 const burst = concurrently(add, 64)
 
@@ -65,6 +69,11 @@ it("a lone call of another function between two bursts makes no call run again",
 
 it("a steady load on one key runs once, except for its first calls", async () => {
   expect((await countsOf(add, concurrently(add, 640))).runs).toBeLessThan(640 + 64)
+})
+
+// New calls then arrive while the first ones still wait. If each of these woke in a task of its own, more would run twice.
+it("a steady load on one key runs once on a busy processor, too", async () => {
+  expect((await countsOf(add, concurrently(add, 640), 0.2)).runs).toBeLessThan(640 + 32)
 })
 
 it("a lone caller writes no entry", async () => {

@@ -32,6 +32,8 @@ interface Setting {
   readonly servicesOf?: (backend: Layer.Layer<Backend>) => Layer.Layer<Store, unknown>
   /** Decides the delays of messages. */
   readonly seed?: number
+  /** How long each task takes. A long time simulates a busy processor. */
+  readonly taskMillis?: number | undefined
   /** Replaces what clients have received in the handshake. */
   readonly state?: (heard: ServerState | undefined) => ServerState | undefined
 }
@@ -98,7 +100,7 @@ export const withApi = <A>(
   test: (given: SimulatedApi) => Effect.fn.Return<A, unknown, Scope.Scope>,
   setting: Setting = {}
 ): Promise<A> => {
-  const sim = new Sim()
+  const sim = new Sim({ taskDuration: setting.taskMillis })
   const tested = Effect.flatMap(setUp(sim, api, setting), (given) => Effect.gen(() => test(given)))
   return sim.run(Effect.provideService(Effect.scoped(tested), References.MinimumLogLevel, "None"))
 }
