@@ -1,6 +1,6 @@
 /**
- * Other processes must not multiply what an operation costs the store. A test can't assert a speed, so these tests count
- * commits and round trips in simulated time. Each process has its own engine, and is 1 ms away from the store.
+ * Other processes must not multiply what an operation costs the store. A test can't assert a speed, so these tests
+ * count commits and round trips in simulated time. Each process has its own engine, and is 1 ms away from the store.
  *
  * For example, 32 callers of one client set different keys. Each `set` is one commit, but about 7 of them share a round
  * trip. If each commit of another process ended that sharing (`ForeignCommits.ts`), a `set` would take 2 round trips.
@@ -119,8 +119,8 @@ const startReplica = Effect.fnUntraced(function* (site: SimulatedApi, load: Load
 })
 
 /**
- * Returns the cost of one operation. Each call that reaches the store is a round trip, even beside another one. A commit
- * also counts if the store rejects it.
+ * Returns the cost of one operation. Each call that reaches the store is a round trip, even beside another one. A
+ * commit also counts if the store rejects it.
  */
 const costOf = (load: Load, layout: Layout) => {
   const measure = Effect.fnUntraced(function* (site: SimulatedApi) {

@@ -2,8 +2,9 @@
  * Takers that compete for one collection take in another way than a lone one. Items, tuples and jobs must still get the
  * same deliveries.
  *
- * For example, a value has at most 3 deliveries. The handler of "2" fails once, and that of "6" fails three times. So "2"
- * has the deliveries 1 and 2, and "6" has 1, 2 and 3, and is then dead. That holds for one worker as for four servers.
+ * For example, a value has at most 3 deliveries. The handler of "2" fails once, and that of "6" fails three times. So
+ * "2" has the deliveries 1 and 2, and "6" has 1, 2 and 3, and is then dead. That holds for one worker as for four
+ * servers.
  *
  * `fill` adds values, and `start` starts the takers: by default, two workers on two servers, with 16 slots in all.
  * `finish(n)` expects exactly n runs of handlers, which are then in `runs` (`stage.ts`).

@@ -1,9 +1,9 @@
 /**
- * Workers that compete for one job queue may reserve jobs without reading them. The queue must still keep its groups, its
- * limits, its pause and the deadlines of its jobs.
+ * Workers that compete for one job queue may reserve jobs without reading them. The queue must still keep its groups,
+ * its limits, its pause and the deadlines of its jobs.
  *
- * For example, two workers have started 80 of 180 jobs, when `setLimits` sets `maxActive` to 5. Each slot may already have
- * taken another job. After these 16, at most 5 runs may overlap.
+ * For example, two workers have started 80 of 180 jobs, when `setLimits` sets `maxActive` to 5. Each slot may already
+ * have taken another job. After these 16, at most 5 runs may overlap.
  *
  * `fill` adds values, and `start` starts the takers: by default, two workers on two servers, with 16 slots in all.
  * `finish(n)` expects exactly n runs of handlers, which are then in `runs` (`stage.ts`).

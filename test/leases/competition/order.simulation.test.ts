@@ -1,6 +1,6 @@
 /**
- * Takers that compete for one collection may reserve items without reading its head. What is due or urgent must still go
- * before the backlog.
+ * Takers that compete for one collection may reserve items without reading its head. What is due or urgent must still
+ * go before the backlog.
  *
  * For example, two workers have started 60 of 150 items of a priority queue, when 4 urgent ones arrive. Each slot may
  * already have taken another item. So at most 16 + 4 runs may start before an urgent one.
@@ -24,8 +24,8 @@ describe("while a backlog keeps all workers busy", () => {
   const [delayMillis, backoffMillis] = [80, 40]
 
   /**
-   * The kind, its collection, and the number of values that are added with a delay. What is due goes before the backlog:
-   * a job by its priority, and the others by their position.
+   * The kind, its collection, and the number of values that are added with a delay. What is due goes before the
+   * backlog: a job by its priority, and the others by their position.
    */
   const cases = {
     items: [items, items.make({ value: Schema.String, redeliverAfter: backoffMillis }), 4],

@@ -1,6 +1,6 @@
 /**
- * The harness for takers that compete for one collection. A *stage* has several servers or local processes, in simulated
- * time. Each has its own engine, and is 1 ms away from the store. The stage notes each run of a handler.
+ * The harness for takers that compete for one collection. A *stage* has several servers or local processes, in
+ * simulated time. Each has its own engine, and is 1 ms away from the store. The stage notes each run of a handler.
  *
  * For example, this test lets two clients with 8 slots each handle 100 items, each through a server of its own:
  *

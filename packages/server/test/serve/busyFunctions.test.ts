@@ -71,7 +71,7 @@ it("a steady load on one key runs once, except for its first calls", async () =>
   expect((await countsOf(add, concurrently(add, 640))).runs).toBeLessThan(640 + 64)
 })
 
-// New calls then arrive while the first ones still wait. If each of these woke in a task of its own, more would run twice.
+// New calls then arrive while the first ones still wait. If each woke in a task of its own, more would run twice.
 it("a steady load on one key runs once on a busy processor, too", async () => {
   expect((await countsOf(add, concurrently(add, 640), 0.2)).runs).toBeLessThan(640 + 32)
 })

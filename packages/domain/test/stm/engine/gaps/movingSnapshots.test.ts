@@ -1,12 +1,13 @@
 /**
- * An attempt reads from a snapshot at one version. Commits of other processes leave a *gap* in the versions. The snapshot
- * may move over a gap only if that is known to change nothing that the attempt has read or fetched.
+ * An attempt reads from a snapshot at one version. Commits of other processes leave a *gap* in the versions. The
+ * snapshot may move over a gap only if that is known to change nothing that the attempt has read or fetched.
  *
  * For example, an attempt reads that `x` is 0, and waits. Another process sets `x` and `y` to 1 in one commit. If the
  * snapshot moved, the attempt would then read `y` as 1. But no attempt may see the two differ, even if it is aborted.
  *
  * `delay` holds one message back until `resume`. `watch` starts a transaction, and notes in `seen` what each attempt
- * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key` (`scene.ts`).
+ * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key`
+ * (`scene.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

@@ -1,13 +1,14 @@
 /**
  * A process may know the sum that a counter will have after its pending additions, which the store has not acknowledged
- * yet. Commits of other processes leave a *gap* in the versions. If a gap may have changed the counter, that sum is wrong.
- * A reader must still count each addition once.
+ * yet. Commits of other processes leave a *gap* in the versions. If a gap may have changed the counter, that sum is
+ * wrong. A reader must still count each addition once.
  *
- * For example, the counter is 1, and an addition of 1 is on its way. Another process adds 10, and sets `y` to 1. A reader
- * that sees `y` as 1 must not get the sum 2. It waits for the pending addition, and reads 12.
+ * For example, the counter is 1, and an addition of 1 is on its way. Another process adds 10, and sets `y` to 1. A
+ * reader that sees `y` as 1 must not get the sum 2. It waits for the pending addition, and reads 12.
  *
  * `delay` holds one message back until `resume`. `watch` starts a transaction, and notes in `seen` what each attempt
- * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key` (`scene.ts`).
+ * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key`
+ * (`scene.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

@@ -1,13 +1,15 @@
 /**
  * A transaction may read a pending commit of its process, which the store has not acknowledged yet. Commits of other
- * processes leave a *gap* in the versions. The pending commit stays readable after a gap, unless the gap may have changed
- * what that commit has read, sets or deletes.
+ * processes leave a *gap* in the versions. The pending commit stays readable after a gap, unless the gap may have
+ * changed what that commit has read, sets or deletes.
  *
- * For example, a transaction reads that `x` is 0, and therefore sets `own` to 1. While its commit is on the way, another
- * process sets `x` and `y` to 1. The store will reject the commit. So no attempt may see both `y` and `own` as 1.
+ * For example, a transaction reads that `x` is 0, and therefore sets `own` to 1. While its commit is on the way,
+ * another process sets `x` and `y` to 1. The store will reject the commit. So no attempt may see both `y` and `own` as
+ * 1.
  *
  * `delay` holds one message back until `resume`. `watch` starts a transaction, and notes in `seen` what each attempt
- * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key` (`scene.ts`).
+ * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key`
+ * (`scene.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

@@ -1,8 +1,8 @@
 /**
  * The harness for the tests of `ForeignCommits.ts`. A *scene* has one process, 1 ms away from its store, in simulated
  * time. A test commits to that store as another process, which leaves a *gap* in the versions that the first one knows.
- * It also delays single messages, so that one condition decides. `verify/neighbours.simulation.test.ts` attacks the same
- * rules at random.
+ * It also delays single messages, so that one condition decides. `verify/neighbours.simulation.test.ts` attacks the
+ * same rules at random.
  *
  * For example, this script shows that a pending commit stays readable after a gap:
  *
@@ -146,7 +146,7 @@ export const makeManyGaps = ({ commitElsewhere, earnCredit, noticeGap }: Scene, 
     return noticeGap()
   })
 
-/** Whether the read cache has heard the keys of a gap in a channel. If it has missed them, they may all have changed. */
+/** Whether the read cache has heard the keys of a gap in a channel. If not, any of them may have changed. */
 export const hearings = ["heard", "missed"] as const
 /** Returns the argument of `noticeGap`. */
 export const missedIf = (hearing: (typeof hearings)[number], key: string) => (hearing === "missed" ? key : undefined)

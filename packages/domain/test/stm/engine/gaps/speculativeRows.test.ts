@@ -1,13 +1,14 @@
 /**
- * An attempt that has read a pending commit of its process is *speculative*. It reads ranges from the *speculative rows*,
- * which the process loads from the store and keeps. Commits of other processes leave a *gap* in the versions. The rows must
- * forget what a gap may have changed, and must not grow with the number of gaps.
+ * An attempt that has read a pending commit of its process is *speculative*. It reads ranges from the *speculative
+ * rows*, which the process loads from the store and keeps. Commits of other processes leave a *gap* in the versions.
+ * The rows must forget what a gap may have changed, and must not grow with the number of gaps.
  *
- * For example, the rows have `x` as 0, and a commit that sets `own` to 2 is on its way. Another process sets `x` and `y`
- * to 1. An attempt that reads `own` as 2 and `y` as 1 must find `x` as 1 in its range, too.
+ * For example, the rows have `x` as 0, and a commit that sets `own` to 2 is on its way. Another process sets `x` and
+ * `y` to 1. An attempt that reads `own` as 2 and `y` as 1 must find `x` as 1 in its range, too.
  *
  * `delay` holds one message back until `resume`. `watch` starts a transaction, and notes in `seen` what each attempt
- * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key` (`scene.ts`).
+ * returns. `noticeGap(key)` lets the process learn of the gap, but not of its keys in the channel of `key`
+ * (`scene.ts`).
  */
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"

@@ -1,12 +1,14 @@
 /**
- * An execution gets its group and its priority when it starts, from `WeftWorkflow.withScheduling` or, for the priority, from
- * its parent. It keeps both, although the processes that wake it don't know that function, or have another by then.
+ * An execution gets its group and its priority when it starts, from `WeftWorkflow.withScheduling` or, for the priority,
+ * from its parent. It keeps both, although the processes that wake it don't know that function, or have another by
+ * then.
  *
- * For example, four executions start in a group with one permit, and sleep. A deploy then raises the limit to 3. The four
- * still run one at a time, and only new executions run three at a time.
+ * For example, four executions start in a group with one permit, and sleep. A deploy then raises the limit to 3. The
+ * four still run one at a time, and only new executions run three at a time.
  *
- * In the key "a x !-1" of an execution, "a" is the customer, whose group has one permit by default, and -1 is the priority.
- * `app.work` starts a worker. The other members of `app` act on the execution "a", without the scheduling (`shop.ts`).
+ * In the key "a x !-1" of an execution, "a" is the customer, whose group has one permit by default, and -1 is the
+ * priority. `app.work` starts a worker. The other members of `app` act on the execution "a", without the scheduling
+ * (`shop.ts`).
  */
 import { assert } from "@effect/vitest"
 import { Effect, Stream } from "effect"

@@ -1,12 +1,13 @@
 /**
- * A group of `WeftWorkflow.withScheduling` has `concurrency` permits. An execution holds one while it runs, and not while
- * it is suspended.
+ * A group of `WeftWorkflow.withScheduling` has `concurrency` permits. An execution holds one while it runs, and not
+ * while it is suspended.
  *
- * For example, the execution "a" sleeps for a day. That frees its permit, so "a next" ends after its own 10 seconds. If "a"
- * instead sleeps for 600 seconds inside a step, it keeps running, and "a next" ends after 610.
+ * For example, the execution "a" sleeps for a day. That frees its permit, so "a next" ends after its own 10 seconds. If
+ * "a" instead sleeps for 600 seconds inside a step, it keeps running, and "a next" ends after 610.
  *
- * In the key "a x !-1" of an execution, "a" is the customer, whose group has one permit by default, and -1 is the priority.
- * `timedStep` takes 10 seconds of simulated time, and `app.work` starts a worker, with four slots by default (`shop.ts`).
+ * In the key "a x !-1" of an execution, "a" is the customer, whose group has one permit by default, and -1 is the
+ * priority. `timedStep` takes 10 seconds of simulated time, and `app.work` starts a worker, with four slots by default
+ * (`shop.ts`).
  */
 import { assert } from "@effect/vitest"
 import { Effect, Schedule, Stream } from "effect"

@@ -1,12 +1,13 @@
 /**
  * With `WeftWorkflow.withScheduling`, the execution with the lowest priority number runs next. Within one priority, new
- * executions (*starts*) and those that continue after a suspension (*wake-ups*) take turns, so neither starves the other.
+ * executions (*starts*) and those that continue after a suspension (*wake-ups*) take turns, so neither starves the
+ * other.
  *
  * For example, while "a" runs, "a z !1", "a y", "a x" and "a w !-1" are started. They run in the order w, y, x, z.
  *
- * In the key "a x !-1" of an execution, "a" is the customer, whose group has one permit by default, and -1 is the priority.
- * `timedStep` takes 10 seconds of simulated time, and `app.work` starts a worker, with four slots by default (`shop.ts`).
- * `note` adds a text to `log`.
+ * In the key "a x !-1" of an execution, "a" is the customer, whose group has one permit by default, and -1 is the
+ * priority. `timedStep` takes 10 seconds of simulated time, and `app.work` starts a worker, with four slots by default
+ * (`shop.ts`). `note` adds a text to `log`.
  */
 import { assert } from "@effect/vitest"
 import { Effect } from "effect"

@@ -1,9 +1,9 @@
 /**
- * The harness for the tests of `WeftWorkflow.withScheduling`. A *shop* is a workflow that takes its scheduling from the key
- * of each execution. The first word of a key is its customer, and a last word such as `!-1` is its priority.
+ * The harness for the tests of `WeftWorkflow.withScheduling`. A *shop* is a workflow that takes its scheduling from the
+ * key of each execution. The first word of a key is its customer, and a last word such as `!-1` is its priority.
  *
- * For example, the key "a urgent !-1" has the group "a" and the priority -1. In this test, it waits for the run of "a 0",
- * and overtakes "a 1" and "a 2". Each worker has four slots, unless a test says otherwise.
+ * For example, the key "a urgent !-1" has the group "a" and the priority -1. In this test, it waits for the run of
+ * "a 0", and overtakes "a 1" and "a 2". Each worker has four slots, unless a test says otherwise.
  *
  * ```ts
  * const { app, secondsUntilEnd, startMany } = yield* openShop(() => timedStep())
