@@ -97,7 +97,8 @@ export class HeldLease<A, B> {
    */
   end(end: End<B>, wait: EndWait = "grace", cause?: Cause.Cause<unknown>): Effect.Effect<boolean> {
     return Effect.withFiber((fiber) => {
-      // An interrupted `done` has ended the lease already. So a scope that closes now is not one without `done`.
+      // An interrupted `done` has removed the item already. A scope that closes now ends with `WithoutDone`. It gets
+      // `false`, so that it does not warn of a missing `done`.
       if (this.ending !== undefined) return Effect.succeed(!this.session.isLost() && end._tag !== "WithoutDone")
       const [{ context }, worker] = [fiber, fiber.getRef(Owner)]
       const decide =

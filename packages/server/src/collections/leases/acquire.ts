@@ -111,7 +111,7 @@ export const acquire = <A, B>(
       if (Exit.isSuccess(item) && item.value !== undefined)
         return new HeldLease(item.value, grant, exchanger, calls.decide)
 
-      // No handler gets this lease, so it goes back without counting as a delivery.
+      // The item is gone, or decoding has failed or was interrupted. The lease goes back, and counts as no delivery.
       const schemaDigest = yield* digestToSkip(calls, item)
       const outcome = yield* exchanger.withinGrace(exchanger.end("end", grant, { _tag: "Cancelled", schemaDigest }))
       if (schemaDigest === undefined && Exit.isFailure(item)) return yield* Effect.failCause(item.cause)

@@ -46,7 +46,10 @@ export const Dropped = Schema.Null.pipe(
   })
 )
 
-/** The `Exchanger`s that the takers of one collection share, by session and by the template of a tuple. */
+/**
+ * An `Exchanger` gathers the takes and ends of many fibers into one RPC. These are the shared ones of one collection,
+ * by session and by the template of a tuple.
+ */
 export type Exchangers = WeakMap<ClientSession, Map<string | undefined, Exchanger<any, any>>>
 
 /** How a client leases the items of one collection. `A` is an item, and `B` the result of its handler. */

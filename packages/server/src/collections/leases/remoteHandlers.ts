@@ -110,8 +110,8 @@ const acknowledge = <A, B>(
   )
 
 /**
- * Ends the lease of a scope that has succeeded without `done`. That is a failed delivery, unless a function has
- * completed the item, which then counts as `removed`. Only the server knows that.
+ * Ends the lease of a scope that has succeeded without `done`. That is a failed delivery, unless a server function
+ * has completed the item, which then counts as `removed`. Only the server knows that.
  */
 const finishWithoutDone = <A, B>(calls: LeaseCalls<A, B>, lease: HeldLease<A, B>, collection: string) =>
   Effect.flatMap(lease.end({ _tag: "WithoutDone" }), (wasHeld) => {
@@ -177,8 +177,8 @@ interface HandleOptions<A, B> {
 /** Runs handlers with items, tuples or jobs, as `LeasedHandlers` does in a process that has the store. */
 export const remoteHandlers = <A, B>(calls: LeaseCalls<A, B>) => {
   /**
-   * Implements `process`: takes an item and runs `handler`. Ends like the handler, but fails if its result was needed
-   * and not confirmed.
+   * Implements `process`: takes an item and runs `handler`. Ends like the handler, or with the error of the call that
+   * acknowledges its result.
    */
   const handle = <C extends B, E, R>(
     handler: (lease: HeldLease<A, B>) => Effect.Effect<C, E, R>,

@@ -162,7 +162,10 @@ export class Pairing {
     return this.tested(paired, acceptance.testOfArray(own, client))
   }
 
-  /** Adds a test as a filter. It reports each value that is not `accepted`, but only a certain rejection fails. */
+  /**
+   * Adds a test as a filter. It reports each value that is not `accepted`, but only a certain rejection fails. `whole`
+   * has no filters, because it shows the value as the server knows it.
+   */
   private tested(ast: AST, test: acceptance.Test | undefined): AST {
     if (test === undefined || this.purpose === "whole") return ast
     // Effect allows no check on a `Suspend`.

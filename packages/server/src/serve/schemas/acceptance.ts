@@ -19,7 +19,10 @@ import { childrenOf, kindOf, type Layouts } from "@weft/domain/core/values/Shape
 import { restoreSchema } from "@weft/domain/internal"
 import { haveSameFields, isPrimitive } from "./counterparts.ts"
 
-/** A wrong `accepted` or `rejected` can lose data. `uncertain` is always safe. */
+/**
+ * The server removes a value for a client that accepts it, and lets a client overwrite one that it rejects. So a wrong
+ * `accepted` or `rejected` can lose data. `uncertain` is always safe.
+ */
 export type Acceptance = "accepted" | "rejected" | "uncertain"
 
 export type Test = (value: any) => Acceptance
@@ -154,7 +157,7 @@ export const testOfStruct = (ast: SchemaAST.Objects, own: ShapeOf<"struct">, cli
   if (recordKeys(own) !== recordKeys(client)) return alwaysUncertain
   if (own.index.length > 0 && names.some((name) => ownField(name) === undefined)) return alwaysUncertain
   const required = names.filter((name) => !client.fields[name]!.optional && ownField(name)?.optional !== false)
-  // The test sees the decoded value. A transformation may omit one of its fields from the JSON, such as a default.
+  // The test sees the decoded value. A field that is required there, but optional in the JSON, may not be sent.
   const mayBeOmitted = ({ name, type }: SchemaAST.PropertySignature) =>
     required.includes(name as string) && (!SchemaAST.isOptional(type) || ownField(name as string)!.mayBeOmitted)
   if (ast.propertySignatures.some(mayBeOmitted)) return alwaysUncertain

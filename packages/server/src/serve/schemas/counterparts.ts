@@ -45,7 +45,10 @@ export const readersOf = (layouts: Layouts, own: Shape, union: Shape): ReadonlyA
     .map(asCoded)
 }
 
-/** Returns the side of a transformation on which a merge sees the fields that the client lacks. `type` is decoded. */
+/**
+ * Returns the side of a transformation that shows the fields which the client lacks, so that its write can keep them.
+ * `type` is the decoded side. That is the one for `fromJsonString(Struct(...))`, whose encoded side is only a string.
+ */
 export const sideWithFields = (own: ShapeOf<"coded">, client: ShapeOf<"coded">): "type" | "encoded" => {
   // The shape of a class, or of another declared type without parameters, has fields only on its encoded side.
   if (own.type.t === "declared" && own.type.of.length === 0) return "encoded"

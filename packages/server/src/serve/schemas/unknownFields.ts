@@ -1,7 +1,7 @@
 /**
  * Keeps an older client from losing fields that only the server knows. The client reads a value without them, so its
- * write would remove them. The server therefore merges the write with the stored value. Its own handle then does the
- * same for the fields of a release that is newer still. `collections/writes/sentFields.ts` has the opposite case.
+ * write would remove them. The server therefore merges the write with the stored value. If that has fields which
+ * the server lacks, too, the collection keeps those. `collections/writes/sentFields.ts` handles a newer client.
  *
  * For example, the store has `{ n: 0, note: "x" }`, and a client that lacks `note` writes `{ n: 1 }`:
  *
@@ -64,7 +64,7 @@ const findUnknown = Effect.fnUntraced(function* ({ decode, encodeKnown, encodeWh
   let hasDropped = false
   const known = yield* Effect.option(encodeKnown(stored, { onDrop: () => void (hasDropped = true) }))
   if (Option.isSome(known) && !hasDropped) return undefined
-  // If this fails too, then `known` may have failed for another reason than the client's Schema. So refuse the write.
+  // If this fails too, the server's own Schema is at fault, and the client may read the value. So refuse the write.
   const whole = yield* encodeWhole(stored)
   // A write replaces a value that its client can't read at all.
   if (Option.isNone(known)) return undefined
@@ -84,11 +84,14 @@ const mergeAt = ({ isItem }: Place, { known, whole }: Record<"known" | "whole", 
   })
 }
 
-/** Whether the client would read `merged` as `sent`. A write may choose a union's member that knows a kept field. */
+/**
+ * Whether the client would read `merged` as `sent`. It may not, if the write has changed to another member of a union,
+ * in which the client knows one of the kept fields.
+ */
 const readsAsSent = Effect.fnUntraced(function* ({ decode, encodeKnown }: Parsers, merged: unknown, sent: unknown) {
   const read = yield* encodeKnown(merged)
   if (isSameValue(read, sent, "asStored")) return true
-  // A cipher encodes the same value differently each time, so decoding has the last word.
+  // A field may be encrypted, and so be encoded differently each time. So decoding has the last word.
   return looksSame(yield* decode(read), yield* decode(sent), "asStored")
 })
 

@@ -2,7 +2,11 @@
  * The harness for the tests of `ForeignCommits.ts`. A *scene* has one process, 1 ms away from its store, in simulated
  * time. A test commits to that store as another process, which leaves a *gap* in the versions that the first one knows.
  * It also delays single messages, so that one condition decides. `verify/neighbours.simulation.test.ts` attacks the
- * same rules at random.
+ * same rules at random. The tests use three more terms:
+ *
+ * - A *channel* is a group of keys whose changes a process can subscribe to. Here it is all keys with one prefix.
+ * - A *lineage* is a run of pending commits that may read each other's writes. A gap that touches them ends it.
+ * - A process earns *credit* by reading pending writes. Only with credit does it look up the keys of a gap.
  *
  * For example, this script shows that a pending commit stays readable after a gap:
  *
@@ -108,6 +112,7 @@ const makeScene = Effect.fnUntraced(function* (hasCredit: boolean) {
     /** The process learns of the commits so far, except for their keys in the channel of `missedKey`. */
     noticeGap: Effect.fnUntraced(function* (missedKey?: string) {
       missed = missedKey && channelOf(missedKey)
+      // A key that is not cached needs a round trip, whose reply has the store's version.
       yield* run(raw.get(`new\0${++count}`))
       missed = undefined
     }),
