@@ -58,7 +58,7 @@ export const refusals = ({ maxCharacters = 500, maxMessages = 1 } = {}): Refused
     const last = `${who === undefined ? "" : `${who}: `}${message}`.slice(0, maxCharacters)
     const textOf = (count: number) => {
       const refused = count === 1 ? `a ${what}` : `${count} ${what}s`
-      return `Refused ${refused} (${reason}). The last one was ${last.replace(/\p{Cc}/gu, " ")}`
+      return `Refused ${refused} (${reason}). The last one: ${last.replace(/\p{Cc}/gu, " ")}`
     }
     return Effect.all([Metric.update(kind.counter, 1), report(refusal), kind.warn(textOf, last)], { discard: true })
   }
