@@ -1,6 +1,6 @@
 /** Compares what a server concludes from a client's signature with what the client's own Schema does. */
 import { Effect, Exit, Option, Schema, SchemaGetter } from "effect"
-import { expect, it } from "vitest"
+import { describe, expect, it } from "vitest"
 import { JsonCodec } from "@weft/domain/internal"
 import { undecodable } from "@weft/domain/internal/errors"
 import * as Prng from "@weft/domain/testing/Prng"
@@ -247,14 +247,6 @@ it.each<readonly [string, server: Any, client: Any, stored: unknown, written: un
     { n: 1, at: "1970-01-01" },
     { n: 1, x: "x", at: new Date(0) }
   ],
-  [
-    "that a check of the client would reject",
-    New,
-    Old.check(Schema.isMaxProperties(1)),
-    { n: 0, x: "x" },
-    { n: 1 },
-    { n: 1, x: "x" }
-  ],
   ["in an Option", ...inside(Schema.Option, Option.some)],
   ["in a union with type tags", ...inside((part) => Union([part, Schema.Record(String, String), Schema.Date]), same)],
   [
@@ -350,4 +342,36 @@ it.each<readonly [string, server: Any, client: Any, stored: unknown, written: un
   const toJson = Schema.encodeSync(JsonCodec.of(Schema.toType(server)))
   if (expected === refused) expect(`${result}`).toMatch(/this client does not know/)
   else expect(Exit.map(result, toJson)).toEqual(Exit.succeed(toJson(expected)))
+})
+
+class OldClass extends Schema.Class<OldClass>("Old")(Old.fields) {}
+const orZero = (number: Any) => number.pipe(Schema.catchDecoding(() => Effect.succeedSome(0)))
+const withNumber = (part: typeof Old | typeof New, k: Any) => Struct({ ...part.fields, k })
+
+/** Each client can read `{ n: 0, k: 9, x: "kept" }`, although a part of its shape seems to reject that. */
+const lenientClients: ReadonlyArray<readonly [string, server: Any, client: Any]> = [
+  ["a check that passes without the field", New, Old.check(Schema.isMaxProperties(1))],
+  ["such a check of a union", NullOr(New), NullOr(Old).check(Schema.isMaxProperties(1) as never)],
+  ["a class", New, OldClass],
+  ["a fallback", withNumber(New, Int), withNumber(Old, orZero(below(5)))],
+  ["a fallback, as the server has", withNumber(New, orZero(Int)), withNumber(Old, orZero(below(5)))]
+]
+
+const containers: ReadonlyArray<readonly [string, of: (part: Any) => Any, wrap: (part: any) => unknown]> = [
+  ["by itself", (part) => part, same],
+  ["in an optional field", (part) => Struct({ part: optional(part) }), (part) => ({ part })],
+  ["in a union", (part) => Union([part, Schema.Boolean]), same],
+  ["in JSON text", Schema.fromJsonString, same],
+  ["in an encrypted struct", encrypted, same],
+  ["in a record", (part) => Schema.Record(String, part), (part) => ({ part })]
+]
+
+// The server lets a client replace what it can't read. So it must never take a readable value for unreadable.
+describe.each(lenientClients)("a client that has %s keeps an unknown field", (_, serverPart, clientPart) => {
+  it.each(containers)("%s", (_, of, wrap) => {
+    const [server, client] = [of(serverPart), of(clientPart)]
+    const stored = wrap({ n: 0, k: 9, x: "kept" })
+    const written = Effect.flatMap(send(server, client, stored), (read) => pair(server, client).write(stored, read))
+    expect(JSON.stringify(Effect.runSync(written))).toContain('"x":"kept"')
+  })
 })

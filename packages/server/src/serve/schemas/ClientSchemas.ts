@@ -19,7 +19,7 @@ import type { Described, Path } from "../../collections/Kind.ts"
 import type { Shapes, Signature } from "../../protocol/calls/signatures.ts"
 import { Unconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
-import { hasCheckOfFields } from "./acceptance.ts"
+import { hasCheckOfFields, mayRecover } from "./acceptance.ts"
 import { haveSameFields } from "./counterparts.ts"
 import { Pairing, type Purpose } from "./Pairing.ts"
 import { cachedByText, isTooLong } from "./verdicts.ts"
@@ -51,7 +51,8 @@ export class ClientSchemas {
       const { fields, index } = this.layouts.members(above).find((member) => member.t === "struct")!
       return Object.hasOwn(fields, key) ? fields[key]!.shape : index[0]![1]
     }, this.shape)
-    return Schema.make((this.pairings[purpose] ??= new Pairing(this.layouts, purpose)).pair(ast, shape))
+    const pairing = (this.pairings[purpose] ??= new Pairing(this.layouts, purpose, mayRecover(this.shape)))
+    return Schema.make(pairing.pair(ast, shape))
   }
 }
 

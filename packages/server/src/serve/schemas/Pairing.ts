@@ -48,7 +48,7 @@ export class Pairing {
   private readonly done = new Map<AST, Map<Shape, AST>>()
   /**
    * Set below a node that several members of the client's union may read. If the chosen member rejects a value, another
-   * may accept it. So a rejection is only a doubt there.
+   * may accept it. So a rejection is only a doubt there. Also set throughout for a client that may recover from one.
    */
   private readonly isTentative: boolean
   private readonly tentative: Pairing
@@ -103,6 +103,7 @@ export class Pairing {
     if (client.t !== "coded") return withEncodedSide(ast, union)
     // A class is not the counterpart of another transformation, but its struct may be.
     if (isClassShape(own) && !isClassShape(client)) return withEncodedSide(ast, client)
+    if (isClassShape(client) && !isClassShape(own)) return this.clientTransformation(ast, client)
     // Both transform. The client must accept both sides, whereas a merge needs only the side that shows the fields.
     if (this.purpose === "read") {
       const type = this.tested(this.decodedSide(ast, own, client), acceptance.testOfSharedTransformation(own, client))
@@ -110,6 +111,11 @@ export class Pairing {
     }
     if (sideWithFields(own, client) === "type") return this.decodedSide(ast, own, client)
     return withEncodedSide(ast, client.encoded)
+  }
+
+  /** Only the client has this transformation, so the server's values arrive at its encoded side. */
+  private clientTransformation(ast: AST, client: ShapeOf<"coded">): AST {
+    return this.tested(this.pair(ast, client.encoded), acceptance.testOfClientTransformation(client))
   }
 
   /** Pairs the decoded sides of two transformations. The result has no transformation, so encoding stops there. */
@@ -121,9 +127,7 @@ export class Pairing {
 
   /** Pairs a struct, an array or a declared type, such as an `Option`, that has no transformation. */
   private node(ast: AST, own: Shape, client: Shape): AST {
-    // Only the client transforms, so the server's values arrive at its encoded side.
-    if (client.t === "coded")
-      return this.tested(this.pair(ast, client.encoded), acceptance.testOfClientTransformation(client))
+    if (client.t === "coded") return this.clientTransformation(ast, client)
     const checked = this.tested(ast, acceptance.testOfChecks(own, client))
     if (checked._tag === "Objects" && client.t === "struct") return this.struct(checked, own as typeof client, client)
     if (checked._tag === "Arrays" && client.t === "array") return this.array(checked, own as typeof client, client)

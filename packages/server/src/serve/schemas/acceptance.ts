@@ -108,12 +108,10 @@ const testOfNativeValue = (own: Shape, member: Shape): Test => {
 
 /** Tests what belongs to a union as a whole: its type tags and its checks. Any other shape is a union of one member. */
 export const testOfUnion = (layouts: Layouts, own: Shape, client: Shape): Test | undefined => {
-  const unionChecks = (shape: Shape) =>
-    layouts.flatten(shape).flatMap((each) => (each.t === "union" ? checksOf(each) : []))
-  const test = haveSameTypeTags(layouts, own, client)
-    ? testOfNewChecks(unionChecks(own), unionChecks(client))
-    : alwaysUncertain
-  return client.t === "union" ? (testOfDroppedFields(own, client) ?? test) : test
+  const unionsIn = (shape: Shape) => layouts.flatten(shape).filter(({ t }) => t === "union")
+  const mayCheckDroppedFields = unionsIn(client).some(checksFields) && !haveSameFields(own, client)
+  if (mayCheckDroppedFields || !haveSameTypeTags(layouts, own, client)) return alwaysUncertain
+  return testOfNewChecks(unionsIn(own).flatMap(checksOf), unionsIn(client).flatMap(checksOf))
 }
 
 /** If the JSON of two members could look alike, `JsonCodec` gives one a type tag. Both sides must expect the same. */
@@ -132,6 +130,10 @@ const haveSameTypeTags = (layouts: Layouts, own: Shape, client: Shape): boolean 
     members.some((member) => members.some((other) => other !== member && mayGetTypeTag(layouts, member, other, [])))
   return outline(own) === outline(client) || ![own, client].some((union) => mayHaveTags(layouts.members(union)))
 }
+
+/** Whether a Schema may recover from a failure of one of its parts, as with `catchDecoding`. */
+export const mayRecover = (shape: Shape): boolean =>
+  (shape.t === "coded" && shape.isMiddleware === true) || childrenOf(shape).some(mayRecover)
 
 /** For a node that matches no member of the client's union. The JSON of a type such as a date may still fit one. */
 export const testOfUnmatched = (layouts: Layouts, own: Shape): Test =>
