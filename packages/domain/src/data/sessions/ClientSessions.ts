@@ -10,6 +10,7 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { denied, invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
@@ -145,8 +146,22 @@ export const renew = <Id>(store: StoreKey<Id>, id: string, opened: Version): Eff
     })
   })
 
-/** Ends a session, and releases what it holds. `isStopped` says that the client shuts down gracefully. Idempotent. */
+/**
+ * Ends a session, and releases what it holds. `isStopped` says that the client shuts down gracefully. Idempotent.
+ *
+ * This continues if the client gives up its call. If it stopped after its first commit, the client's locks and items
+ * would stay held until the next search for leftovers, which may be four leases away.
+ */
 export const close = <Id>(store: StoreKey<Id>, id: string, isStopped = false): Effect.Effect<void, StoreError, Id> =>
+  Effect.uninterruptibleMask(
+    Effect.fnUntraced(function* (restore) {
+      const { engine } = yield* store
+      const fiber = yield* Effect.forkDetach(endAndCleanUp(store, id, isStopped), { startImmediately: true })
+      yield* Effect.onInterrupt(restore(Fiber.join(fiber)), () => engine.grace.waitUnlessDown(Fiber.await(fiber)))
+    })
+  )
+
+const endAndCleanUp = <Id>(store: StoreKey<Id>, id: string, isStopped: boolean): Effect.Effect<void, StoreError, Id> =>
   Effect.flatMap(
     Operation.make(store, "session.close", (tx) => {
       const isOutdated = epochOf(tx.versionOf(Cells.existsKey(id))) < epochOf(tx.version)
