@@ -41,7 +41,7 @@ import type { LeaseCalls } from "./leases.ts"
 
 /** How a form of handler ends its leases. */
 interface Form {
-  /** The end of an interrupted handler. `Interrupted` counts as a delivery of the item, and `Cancelled` does not. */
+  /** The end of an interrupted handler. Neither counts as a delivery, but many `Interrupted` cause a backoff. */
   readonly ifInterrupted: "Interrupted" | "Cancelled"
   readonly wait: EndWait
 }
