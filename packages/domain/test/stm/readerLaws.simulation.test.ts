@@ -82,7 +82,8 @@ test("readers whose stream falls behind the log fail with SnapshotLost, or stay 
 })
 
 test("readers beyond maxSnapshotBytes fail with LimitExceeded, or stay consistent", function* () {
-  const world = yield* worldOf(distant(MemoryBackend.make()), { maxSnapshotBytes: 20_000 })
+  // All 60 cells of the plain map take about 26,000 bytes. So a reader of only that map must not fail.
+  const world = yield* worldOf(distant(MemoryBackend.make()), { maxSnapshotBytes: 40_000 })
   const failed = yield* throughFault(world, {
     fault: world.writeMany(120, subjects),
     mayFail: ({ reason }) => reason._tag === "LimitExceeded" && reason.limit === "maxSnapshotBytes"
