@@ -90,5 +90,16 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     file: "packages/domain/test/work/workflows/programs/programs.simulation.test.ts",
     env: { WEFT_SEED: seed, WEFT_HISTORIES: "1" },
     testName: "satisfy all invariants"
-  }))
+  })),
+  // The test's limit was below the size of the one map that a reader needed.
+  {
+    file: "packages/domain/test/stm/readerLaws.simulation.test.ts",
+    env: { WEFT_SEED: "473688160" },
+    testName: "beyond maxSnapshotBytes"
+  },
+  // An interruption reached a handler after the model had noted its failure, but before it had returned.
+  {
+    file: "packages/server/test/client/simulation/leases/remoteLeases.simulation.test.ts",
+    env: { WEFT_SEED: "33259240", WEFT_HISTORIES: "1" }
+  }
 ]

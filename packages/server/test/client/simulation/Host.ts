@@ -21,6 +21,15 @@ const minYieldBudget = 4
 const stepsPerLongYield = 300
 const maxYieldMillis = 4
 
+/** The smallest `MaxOpsBeforeYield` with which an interrupted take loses no item (GUARANTEES.md). */
+const fixedBudget = 128
+
+/**
+ * Runs an effect with that budget instead of random ones. A take returns its item within a few steps after it was
+ * resumed. Effect's scheduler never yields that early, and Weft relies on that (`withoutYield.ts`).
+ */
+export const withFixedBudget = Effect.provideService(Scheduler.MaxOpsBeforeYield, fixedBudget)
+
 export class Host {
   readonly name: string
   /** How far its wall clock is ahead, in milliseconds. */
@@ -36,6 +45,8 @@ export class Host {
   private readonly context: Context.Context<never>
   private readonly seed: number
   private parked: Array<Task> = []
+  /** The periods in which `yielded` had a fiber, in milliseconds of the simulation. The last one may not have ended. */
+  private readonly turns: Array<{ readonly from: number; until: number }> = []
   /** When it was suspended, and for how long it has been in all. Its monotonic clock leaves that time out. */
   private suspendedAt: number | undefined
   private suspendedMillis = 0
@@ -78,8 +89,14 @@ export class Host {
     else this.parked.push(task)
   }
 
+  /** Yields stretch a turn of the event loop. Returns when the turn has ended that was running at `millis`. */
+  endOfTurn(millis: number): number {
+    return Math.max(millis, this.turns.findLast(({ from }) => from <= millis)?.until ?? millis)
+  }
+
   private makeScheduler(meanYieldBudget: number | undefined): Scheduler.Scheduler {
-    const { sim, yielded } = this
+    const { sim, turns, yielded } = this
+    const isInTurn = () => turns.at(-1)?.until === Infinity
     const { flush, scheduleTask } = sim.makeDispatcher()
     const prng = new Prng(this.seed)
     /** Whether each fiber is in its first run. */
@@ -94,6 +111,7 @@ export class Host {
         const run = () => {
           if (fiber !== undefined) yielded.delete(fiber)
           task()
+          if (yielded.size === 0 && isInTurn()) turns.at(-1)!.until = sim.elapsedMillis
         }
         if (fiber !== undefined && prng.below(stepsPerLongYield) < meanYieldBudget!)
           sim.after(maxYieldMillis * prng.unit(), () => this.whenRunning(run))
@@ -105,12 +123,13 @@ export class Host {
       shouldYield: (fiber) => {
         // A commit of another host can resume a fiber. It must not run either.
         if (!this.isRunning || sim.shouldYield(fiber)) return true
-        if (meanYieldBudget === undefined) return false
+        if (meanYieldBudget === undefined || fiber.cache.maxOpsBeforeYield === fixedBudget) return false
         if (fiber.currentOpCount === 1) isNew.set(fiber, !isNew.has(fiber))
         if (fiber.currentOpCount < (isNew.get(fiber) === true ? this.minFirstBudget : minYieldBudget)) return false
         if (prng.below(meanYieldBudget) > 0) return false
         isNew.set(fiber, false)
         yielded.add((yielding = fiber))
+        if (!isInTurn()) turns.push({ from: sim.elapsedMillis, until: Infinity })
         return true
       },
       makeDispatcher: () => dispatcher

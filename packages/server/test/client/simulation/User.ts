@@ -12,7 +12,7 @@ import { LockError } from "@weft/domain/Lock"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../../src/Collections.ts"
 import { type Entry, remote } from "./bank.ts"
-import type { Host } from "./Host.ts"
+import { type Host, withFixedBudget } from "./Host.ts"
 import type { Call, Following, Hold, Ledger } from "./Ledger.ts"
 import type { World } from "./World.ts"
 
@@ -297,7 +297,7 @@ export class User {
     const { prng } = this.world
     if (prng.chance(0.65)) return this.offer()
     const poll = this.call("inbox", this.name("poll"), Effect.map(remote.inbox.poll, Option.getOrUndefined))
-    return prng.chance(0.5) ? poll : Effect.timeoutOption(poll, prng.between(1, 12))
+    return prng.chance(0.5) ? poll : Effect.timeoutOption(withFixedBudget(poll), prng.between(1, 12))
   }
 
   /** A holder may overlap with the next holder only if its host was paused, or if the server has ended its session. */

@@ -4,7 +4,7 @@ import { any } from "@weft/tuplespace/TupleSpace"
 import type { Remote } from "../../../../src/Collections.ts"
 import type { RemoteRun } from "../../../../src/collections/jobs/jobs.ts"
 import type * as ServerFunction from "../../../../src/ServerFunction.ts"
-import type { Host } from "../Host.ts"
+import { type Host, withFixedBudget } from "../Host.ts"
 import { outcomeOf } from "../User.ts"
 import type { World } from "../World.ts"
 import { apiOfProcess, colors, type Kind, kinds, remote } from "./api.ts"
@@ -28,6 +28,13 @@ export interface Taker {
   readonly color?: string | undefined
 }
 
+/** One call of a taker, such as one `process` or one `worker`. */
+interface Call extends Taker {
+  readonly graceMillis: number
+  /** The time of the simulation from which its handlers are interrupted. */
+  cutOffMillis: number
+}
+
 /** What a handler gets beside its item. */
 type Given =
   | RemoteRun<string>
@@ -45,6 +52,8 @@ export interface Stage {
   readonly gate: Latch.Latch
   readonly version: () => number
 }
+
+const isWorker = ({ way }: Pick<Taker, "way">) => way === "worker" || way === "batchWorker"
 
 const failure = { _tag: "Failed" }
 
@@ -80,7 +89,7 @@ export class Consumer {
         return { kind, way: "worker", slots: prng.between(2, 6) }
       // A client that dies may lose the tuple of a plain `take`.
       const way = prng.pick(ways[kind].filter((way) => way !== "take" || this.isSteady))
-      const slots = way === "worker" || way === "batchWorker" ? prng.between(2, 4) : way === "take" ? 0 : 1
+      const slots = isWorker({ way }) ? prng.between(2, 4) : way === "take" ? 0 : 1
       return { kind, way, slots, color: kind === "tuples" && prng.chance(0.3) ? prng.pick(colors) : undefined }
     })
   }
@@ -110,10 +119,12 @@ export class Consumer {
       taker.way === "process" || taker.way === "takeLeased" ? ["Failed", ...this.allowed] : ["ok", "interrupted"]
     return Effect.gen({ self: this }, function* () {
       while (!world.isCalm || taker.way !== "take") {
-        const fiber = yield* Effect.forkChild(this.take(taker))
+        const call: Call = { ...taker, graceMillis: world.prng.pick([0, 50]), cutOffMillis: Infinity }
+        const fiber = yield* Effect.forkChild(this.take(call))
         if (!world.isCalm && (taker.way === "take" || world.prng.chance(0.6))) {
           const orElse = () => {
             world.note("taker: interrupted", name)
+            call.cutOffMillis = world.sim.elapsedMillis + (isWorker(taker) ? call.graceMillis : 0)
             return Fiber.interrupt(fiber)
           }
           yield* this.counted(
@@ -130,11 +141,11 @@ export class Consumer {
     return ["ok", ...disturbed, ...(this.isSteady ? [] : ["LeaseLost"])]
   }
 
-  private take(taker: Taker): Work {
+  private take(taker: Call): Work {
     const { color, kind, slots, way } = taker
     const { jobs, queue, tuples } = this.handles
     const template = [color ?? any, any] as const
-    const options = { concurrency: slots, grace: this.world.prng.pick([0, 50]) }
+    const options = { concurrency: slots, grace: taker.graceMillis }
     let last: Delivery | undefined
     const handle = (item: string, given: Given) =>
       Effect.acquireUseRelease(
@@ -174,12 +185,12 @@ export class Consumer {
       case "take":
         return Effect.uninterruptibleMask((restore) =>
           Effect.map(restore(tuples.take(template)), ([, item]) => this.end(taker, this.begin(taker, item), Exit.void))
-        )
+        ).pipe(withFixedBudget)
     }
   }
 
   /** The jobs of a batch end together. */
-  private handleBatch(taker: Taker, batch: ReadonlyArray<{ readonly value: string; readonly run: Given }>) {
+  private handleBatch(taker: Call, batch: ReadonlyArray<{ readonly value: string; readonly run: Given }>) {
     return Effect.acquireUseRelease(
       Effect.sync(() => batch.map(({ run, value }) => this.begin(taker, value, run))),
       (all) =>
@@ -209,8 +220,10 @@ export class Consumer {
     return delivery
   }
 
-  private end({ way }: Taker, delivery: Delivery, exit: Exit.Exit<unknown, unknown>): void {
-    const lacksDone = way === "takeLeased" && delivery.isConfirmed !== true
+  private end(call: Call, delivery: Delivery, exit: Exit.Exit<unknown, unknown>): void {
+    const endMillis = this.world.sim.elapsedMillis
+    delivery.isRaced = () => call.cutOffMillis <= this.host.endOfTurn(endMillis)
+    const lacksDone = call.way === "takeLeased" && delivery.isConfirmed !== true
     delivery.outcome = Exit.hasInterrupts(exit)
       ? "interrupted"
       : Exit.isFailure(exit) || lacksDone

@@ -16,7 +16,7 @@ import * as StoreServer from "../../../../src/StoreServer.ts"
 import { Cluster, serverNames } from "../Cluster.ts"
 import { layerConnection, sendAgain } from "../connection.ts"
 import { faultsOfHosts } from "../faults.ts"
-import type { Host } from "../Host.ts"
+import { type Host, withFixedBudget } from "../Host.ts"
 import { Network } from "../Network.ts"
 import { playHistory } from "../play.ts"
 import { leaseMillis } from "../User.ts"
@@ -184,7 +184,7 @@ class History implements Stage {
     if (isLocal) {
       // The cast is right, because a local consumer calls no remote handle.
       const program = Effect.andThen(this.probe.watchLocalWorker, Effect.scoped(run) as Effect.Effect<never>)
-      return host.start(withLease(Effect.provide(program, Store.layer(this.cluster.storeOf(host)))))
+      return host.start(withFixedBudget(withLease(Effect.provide(program, Store.layer(this.cluster.storeOf(host))))))
     }
     const inTurn = this.consumers.indexOf(consumer) % 2 === 0 ? servers : servers.toReversed()
     const order = this.isCompetition ? inTurn : prng.shuffle(servers)

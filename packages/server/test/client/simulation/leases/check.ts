@@ -18,6 +18,11 @@ export interface Delivery {
   readonly version: number
   /** `undefined` while the handler runs. */
   outcome?: "succeeded" | "failed" | "interrupted"
+  /**
+   * Whether an interruption, after any grace period, has come before the end of the turn in which the handler has ended.
+   * As anywhere in Effect, it may then replace the handler's exit before Weft gets that.
+   */
+  isRaced?: () => boolean
   /** Set when the handler has begun a call that acknowledges the item. */
   hasAsked?: boolean
   /** Set when the client was told, or the store shows, that this delivery has acknowledged the item. */
@@ -57,13 +62,15 @@ export function* checkCounts(deliveries: Deliveries, crashes: ReadonlyArray<Cras
     let total = 0
     for (const [item, all] of deliveries) {
       if (!item.startsWith(kind)) continue
-      let [due, charged] = [1, 0]
-      for (const { name, number, outcome, version } of inOrder(all).filter((each) => Number.isFinite(each.number))) {
-        charged += number - due
+      let [least, due, charged] = [1, 1, 0]
+      for (const { isRaced, name, number, outcome, version } of inOrder(all)) {
+        if (!Number.isFinite(number)) continue
+        charged += Math.max(0, number - due)
         const possible = crashes.filter((crash) => crash.version <= version && crash.slotsFor(kind) > 0).length
-        if (number < due || charged > possible)
+        if (number < least || charged > possible)
           yield `count: ${name} is delivery ${number}, and not ${due}, after ${possible} crashes`
         due = outcome === "failed" ? number + 1 : number
+        least = isRaced?.() === true ? number : due
       }
       total += charged
     }
@@ -95,10 +102,10 @@ export const leftovers = (machine: Machine): Array<string> =>
 
 export function* checkDeliveries(deliveries: Deliveries): Generator<string> {
   for (const all of [...deliveries.values()].map(inOrder)) {
-    for (const [i, { isConfirmed, isSteady, name, outcome, progressVersion = 0 }] of all.entries()) {
+    for (const [i, { isConfirmed, isRaced, isSteady, name, outcome, progressVersion = 0 }] of all.entries()) {
       const next = all[i + 1]
       if (next === undefined) continue
-      if (isConfirmed === true || (isSteady && outcome === "succeeded"))
+      if (isConfirmed === true || (isSteady && outcome === "succeeded" && !isRaced!()))
         yield `doubled: ${name} has acknowledged its item, but ${next.name} got it later`
       if (progressVersion > next.version) yield `stale: the progress of ${name} has reached ${next.name}`
     }
