@@ -55,7 +55,7 @@ export class Audit {
   private readonly tickets = new StampSet()
   private readonly inFlight = new Set<Key>()
   private readonly seen = new Set<Key>()
-  /** How often a tuple has become free: it came back, or its taker left or took a younger one. */
+  /** How often a tuple has become free: it came back, or its taker left or took another one. */
   private freed = 0
   /** For each ticket, how often a tuple had become free when the ticket was added. */
   private readonly freedBefore = new Map<Key, number>()
@@ -93,11 +93,14 @@ export class Audit {
         else this.inFlight.add(stampOf(key))
       }
     }
-    given.push(...due.filter((stamp) => !put.includes(stamp)))
+    const takenFromBackoff = due.filter((stamp) => !put.includes(stamp))
+    given.push(...takenFromBackoff)
     const isServed = given.length > 0 && left.length > 0
     if (isServed) this.serve(version, left, given)
     else if (given.length > 0) this.takeImmediately(version, given)
     this.move(put, given, asked, left, isServed ? 1 : 0)
+    // Later takers may not have seen such a tuple yet, and have left another one for its taker. That one is free now.
+    this.freed += takenFromBackoff.length
     for (const stamp of due) this.delayed.remove(stamp)
     for (const stamp of delayed) this.delayed.add(stamp)
   }
