@@ -60,7 +60,7 @@ const key = encode([known.map.name, "a"])
 const request = { keys: [key], ranges: [] }
 const commit = { id: undefined, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [] }
 const rawPayloads: Readonly<Record<string, unknown>> = {
-  "Store.open": { protocol: 1_000, oldest: 1 },
+  "Store.open": { protocol: 1 },
   "Store.read": { request },
   "Store.readInChunks": { request, ticket: "" },
   "Store.commit": { requests: [{ ...commit, writes: [{ _tag: "Delete", key }] }] },

@@ -13,7 +13,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Collections from "../../src/Collections.ts"
 import { permissions } from "../../src/Permissions.ts"
 import { sessionsTag } from "../../src/protocol/calls/sessionHeaders.ts"
-import { protocols } from "../../src/protocol/connection/protocols.ts"
+import { protocol as ownProtocol } from "../../src/protocol/connection/protocols.ts"
 import { headerOf, identityHeader } from "../../src/protocol/store/storeIdentity.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
@@ -26,7 +26,7 @@ import { run, serve } from "../support/served.ts"
 const token = Redacted.make("administrator")
 const users = Object.fromEntries(["guest", "revoked", "reader"].map((name) => [name, Redacted.make(name)]))
 const rpcs = StoreRpcs.merge(Collections.rpcs(app))
-const hello = { protocol: protocols.newest }
+const hello = { protocol: ownProtocol }
 
 /** Each call that carries a claim, and what it claims. A typed call is checked only if it names another location. */
 const paths = {

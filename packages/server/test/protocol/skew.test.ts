@@ -2,6 +2,7 @@
  * Version skew between client and server: a call, payload or error that one side does not know gives the caller a typed
  * error.
  */
+import { once } from "node:events"
 import * as net from "node:net"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -21,8 +22,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import * as Collections from "../../src/Collections.ts"
-import { protocols } from "../../src/protocol/connection/protocols.ts"
-import { agree } from "../../src/protocol/connection/protocols.ts"
+import { oldestProtocol, protocol as ownProtocol } from "../../src/protocol/connection/protocols.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -98,46 +98,30 @@ it("a call that the server of a raw store lacks fails with Denied", () =>
     }).pipe(Effect.provide(MemoryBackend.layer()))
   ))
 
-describe("negotiation of the protocol version", () => {
-  const range = (oldest: number, newest: number) => ({ oldest, newest })
-  const outcome = (...ranges: Parameters<typeof agree>) =>
-    Effect.runSync(Effect.catch(agree(...ranges), ({ message }) => Effect.succeed(message)))
-
-  it("both sides use the newest version that they have in common", () => {
-    expect(outcome(range(1, 3), range(2, 5))).toBe(3)
-    expect(outcome(range(2, 5), range(1, 2))).toBe(2)
-  })
-
-  it("without a common version, the error names both ranges and the side to upgrade", () => {
-    expect(outcome(range(1, 1), range(2, 3))).toMatch(/protocol 1 and the server protocols 2 to 3.*on the client/)
-    expect(outcome(range(4, 5), range(2, 3))).toMatch(/protocols 4 to 5.*on the server/)
-  })
-
-  it("the handshake and Store.open accept a newer client, unless it has dropped the server's protocol", () =>
+describe.each([
+  [oldestProtocol - 1, "Upgrade Weft on the client"],
+  [oldestProtocol, "served"],
+  [ownProtocol, "served"],
+  [ownProtocol + 1, "Upgrade Weft on the server"]
+])("a client of protocol %i: %s", (ofClient, expected) => {
+  it("in the handshake", () =>
     run(
       Effect.gen(function* () {
-        const { newest } = protocols
         const { address } = Context.get(yield* Layer.build(StoreServer.layer({ port: 0 })), SocketServer)
-        const port = "port" in address ? address.port : 0
-        const hello = (oldest: number) =>
-          Effect.callback<string>((resume) => {
-            const socket = net.connect(port, "127.0.0.1", () => socket.write(`{"weft":99,"oldest":${oldest}}\n`))
-            socket.once("data", (line) =>
-              resume(
-                Effect.as(
-                  Effect.sync(() => socket.destroy()),
-                  String(line)
-                )
-              )
-            )
-          })
-        expect(JSON.parse(yield* hello(newest))).toMatchObject({ protocol: newest })
-        expect(yield* hello(newest + 1)).toContain("Upgrade Weft on the server")
+        const socket = net.connect("port" in address ? address.port : 0, "127.0.0.1")
+        yield* Effect.addFinalizer(() => Effect.sync(() => socket.destroy()))
+        socket.write(`{"weft":${ofClient}}\n`)
+        const { challenge, refused } = JSON.parse(String(yield* Effect.promise(() => once(socket, "data"))))
+        expect(challenge === undefined ? refused.message : "served").toContain(expected)
+      }).pipe(Effect.provide(MemoryBackend.layer()))
+    ))
 
+  it("at Store.open", () =>
+    run(
+      Effect.gen(function* () {
         const client = yield* RpcTest.makeClient(StoreRpcs, { flatten: true })
-        const open = (oldest: number) => client("Store.open", { protocol: 99, oldest })
-        expect((yield* open(newest)).protocol).toBe(newest)
-        expect(yield* reasonOf(open(newest + 1))).toBe("Denied")
+        const opened = Effect.as(client("Store.open", { protocol: ofClient }), "served")
+        expect(yield* Effect.catch(opened, ({ message }) => Effect.succeed(message))).toContain(expected)
       }).pipe(Effect.provide(Layer.provideMerge(layerHandlers, MemoryBackend.layer())))
     ))
 })

@@ -61,7 +61,7 @@ it("each call of each collection has a binary form", () => {
  * Clients and servers of two versions may meet. A changed line in the snapshot `binaryForms.txt` means that one side
  * may refuse the other's messages. The calls of the raw store may even be misread: in binary, a field that became
  * `optional` instead of `optionalKey`, or nullable, reads as absent. New fields that may be absent are safe. If the
- * change is safe, record the lines again with `vitest -u`. Otherwise raise `protocols.newest`, or give the call a new
+ * change is safe, record the lines again with `vitest -u`. Otherwise raise `protocol`, or give the call a new
  * name.
  */
 it("calls keep their binary form", async () => {

@@ -2,7 +2,7 @@
 import { once } from "node:events"
 import { WebSocket } from "@effect/platform-node/NodeWS"
 import { Store } from "@weft/domain"
-import { protocols } from "../../src/protocol/connection/protocols.ts"
+import { protocol } from "../../src/protocol/connection/protocols.ts"
 import { chunksOf } from "../../src/protocol/connection/webSocketFrames.ts"
 import { liveTag } from "../../src/protocol/live/liveFrames.ts"
 
@@ -50,7 +50,7 @@ export const visitGreedily = async (port: number, { isDeaf, text }: Greed, size:
   const closed = new Promise((resolve) => socket.on("error", () => {}).on("close", resolve))
   const send = async () => {
     await once(socket, "open")
-    for (const line of [{ weft: protocols.newest }, { user: "" }]) {
+    for (const line of [{ weft: protocol }, { user: "" }]) {
       socket.send(`${JSON.stringify(line)}\n`)
       await once(socket, "message")
     }

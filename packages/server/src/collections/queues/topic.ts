@@ -11,7 +11,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
 import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
-import { StampWire, wire, type Wire } from "../../protocol/Wire.ts"
+import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
@@ -80,13 +80,13 @@ const lockTable = (h: DTopic<any, any>) => {
 
 /** The operations by which a client tells how its handler has ended. Both count that for the reports. */
 const handlerTable = (h: LocalTopic<any>) => {
-  const run = { name: Schema.String, millis: Schema.Int }
+  const name = Schema.String
   return {
     // Moves the subscription past a message, if that is still its next one. `hasMissed` is the flag of that message, as
     // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
     done: rpc(
       "write",
-      { ...run, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
+      { name, millis: omittable(Schema.Int), position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
       Schema.Void,
       (p, server) => {
         const { countHandler, take } = h.subscription(p.name, p.hasMissed === false)
@@ -95,10 +95,12 @@ const handlerTable = (h: LocalTopic<any>) => {
         const taken = Effect.flatMap(take, ({ position }) =>
           server.check(Equal.equals({ ...position }, { ...p.position }))
         )
+        // Not all clients of protocol 1 report their handlers.
+        const counted = p.millis === undefined ? Effect.void : countHandler(Exit.void, p.millis)
         // The handler, or another reader, may have removed the subscription.
         return Effect.asVoid(
           Effect.catchIf(
-            server.orNone(Effect.andThen(taken, countHandler(Exit.void, p.millis))),
+            server.orNone(Effect.andThen(taken, counted)),
             ({ reason }) => reason._tag === "InvalidInput",
             () => Effect.void
           )
@@ -107,7 +109,7 @@ const handlerTable = (h: LocalTopic<any>) => {
     ),
     failed: rpc(
       "read",
-      { ...run, error: Schema.String },
+      { name, millis: Schema.Int, error: Schema.String },
       Schema.Void,
       (p) => h.subscription(p.name).countHandler(Exit.fail(p.error), p.millis),
       { permission: "write" }

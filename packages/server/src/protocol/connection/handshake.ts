@@ -2,8 +2,8 @@
  * Identifies a client by the first lines on its connection to a store server, before any message. So the server reads
  * only a few bytes from unauthenticated clients, and tells a client in words why it is refused.
  *
- * 1. The client says which protocols it speaks.
- * 2. The server chooses one, and sends a random text, the challenge.
+ * 1. The client says which protocol it speaks.
+ * 2. If the server serves that one (`protocols.ts`), it sends a random text, the challenge.
  * 3. The client proves that it knows its token (`tokenProof.ts`). The token itself is never sent, and a recorded proof
  * is useless on another connection. An end user has no such token, and may send one for the application's login instead.
  * While the server checks that login token, it keeps telling the client to wait.
@@ -27,7 +27,7 @@ import {
   send,
   type ServerState
 } from "./introduction.ts"
-import { agree } from "./protocols.ts"
+import { requireServed } from "./protocols.ts"
 import { checkOfProof, type TokenCheck } from "./tokenProof.ts"
 
 export type { ServerState } from "./introduction.ts"
@@ -51,10 +51,9 @@ export const greet = <A>(
   state: (client: A) => ServerState = () => ({})
 ): Effect.Effect<A, StoreError.Reason> =>
   Effect.gen(function* () {
-    const { oldest, weft: newest } = yield* receive(linesOf(socket), Hello)
-    const protocol = yield* agree({ oldest: oldest ?? newest, newest })
+    yield* requireServed((yield* receive(linesOf(socket), Hello)).weft)
     const challenge = randomBytes(32).toString("hex")
-    send(linesOf(socket), FromServer, { protocol, challenge })
+    send(linesOf(socket), FromServer, { challenge })
     const { proof, ...claims } = yield* receive(linesOf(socket), Proof)
     const client = yield* identify(proof === undefined ? undefined : checkOfProof(proof, challenge), claims)
     send(linesOf(socket), FromServer, state(client))

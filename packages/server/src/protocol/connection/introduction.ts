@@ -4,12 +4,10 @@ import * as Hex from "effect/encoding/Hex"
 import * as Redacted from "effect/Redacted"
 import * as Schema from "effect/Schema"
 import * as StoreError from "@weft/domain/StoreError"
-import { protocols } from "./protocols.ts"
+import { protocol } from "./protocols.ts"
 
-/** The client's first line: its newest protocol (`weft`), and its oldest if it speaks more than one. */
-export const Hello = Schema.fromJsonString(
-  Schema.Struct({ weft: Schema.Number, oldest: Schema.optionalKey(Schema.Number) })
-)
+/** The client's first line: its protocol. */
+export const Hello = Schema.fromJsonString(Schema.Struct({ weft: Schema.Number }))
 const Claims = Schema.Struct({
   /** A token for the application's login. */
   bearer: Schema.optional(Schema.String),
@@ -56,8 +54,6 @@ export type ServerState = typeof ServerState.Type
 export const FromServer = Schema.fromJsonString(
   Schema.Struct({
     ...ServerState.fields,
-    /** The protocol that the server has chosen. It comes with the challenge. */
-    protocol: Schema.optionalKey(Schema.Number),
     challenge: Schema.optionalKey(Schema.String),
     /** The login waits in the queue, or is being checked. Another line follows. */
     isWaiting: Schema.optionalKey(Schema.Boolean),
@@ -87,7 +83,7 @@ export const introduceOver = (
   claims: Claims = {}
 ): Effect.Effect<ServerState, StoreError.Reason> =>
   Effect.gen(function* () {
-    send(lines, Hello, { weft: protocols.newest, oldest: protocols.oldest })
+    send(lines, Hello, { weft: protocol })
     const read = Effect.filterOrFail(lines.read, (text) => !text.includes('"_tag":"Defect"'), plainRpcError)
     const { challenge, refused } = yield* receive({ ...lines, read }, FromServer)
     if (refused !== undefined) return yield* Effect.fail(refused)

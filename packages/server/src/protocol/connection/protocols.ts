@@ -1,27 +1,21 @@
 /**
- * The protocols that this version of Weft speaks. A client offers its range, and the server chooses the newest one
- * that both have. So clients and servers can be upgraded one at a time.
+ * Decides whether a server can serve a client. Servers are upgraded first, and a later protocol only adds to the
+ * messages of an earlier one. So a server serves earlier clients with the same code, and a client needs no fallback.
  */
 import * as Effect from "effect/Effect"
 import { Denied } from "@weft/domain/StoreError"
 
-/** A range of protocol numbers, with both ends. */
-export interface Protocols {
-  readonly oldest: number
-  readonly newest: number
-}
+/** Rises when clients rely on a call, a field or a behaviour that the servers of the latest release lack. */
+export const protocol: number = 2
 
-/** `newest` rises when an older client or server would misunderstand a message. `oldest` rises when support ends. */
-export const protocols: Protocols = { oldest: 1, newest: 1 }
+/** The protocol of the oldest clients that a server serves. Never above that of the latest release. */
+export const oldestProtocol: number = 1
 
-/** Returns the protocol for a client. Fails with `Denied`, which names the side to upgrade, if they have none in common. */
-export const agree = (client: Protocols, server: Protocols = protocols): Effect.Effect<number, Denied> => {
-  const newest = Math.min(client.newest, server.newest)
-  if (newest >= Math.max(client.oldest, server.oldest)) return Effect.succeed(newest)
-  const older = client.newest < server.oldest ? "client" : "server"
-  const message = `The client speaks ${inWords(client)} and the server ${inWords(server)}. Nothing was read or written. Upgrade Weft on the ${older}`
-  return Effect.fail(new Denied({ message }))
-}
+/** The refusal of a client whose protocol a server does not serve. It names the side to upgrade. */
+export const protocolMismatch = (ofClient: number, ofServer: number = protocol): Denied =>
+  new Denied({
+    message: `The client speaks protocol ${ofClient} and the server protocol ${ofServer}. Nothing was read or written. Upgrade Weft on the ${ofClient > ofServer ? "server" : "client"}`
+  })
 
-const inWords = ({ newest, oldest }: Protocols): string =>
-  oldest === newest ? `protocol ${newest}` : `protocols ${oldest} to ${newest}`
+export const requireServed = (ofClient: number): Effect.Effect<void, Denied> =>
+  ofClient >= oldestProtocol && ofClient <= protocol ? Effect.void : Effect.fail(protocolMismatch(ofClient))
