@@ -6,6 +6,7 @@ import { Store } from "@weft/domain"
 import type { Permissions } from "../../packages/server/src/auth/needs.ts"
 import { sessionsTag } from "../../packages/server/src/protocol/calls/sessionHeaders.ts"
 import { signaturesTag } from "../../packages/server/src/protocol/calls/signatures.ts"
+import { protocolTag } from "../../packages/server/src/protocol/connection/protocols.ts"
 import { liveTag } from "../../packages/server/src/protocol/live/liveFrames.ts"
 
 /**
@@ -79,7 +80,8 @@ const typed: Rows = {
   },
   [sessionsTag(Store.key)]: { session: "open renew", nothing: "identity close" },
   [liveTag(Store.key)]: { nothing: "open change" },
-  [signaturesTag]: { nothing: "differing" }
+  [signaturesTag]: { nothing: "differing" },
+  [protocolTag]: { nothing: "check" }
 }
 
 /** With the option `rawStore`. Without it, all these are for administrators. End users never get them. */

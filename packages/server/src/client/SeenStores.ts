@@ -77,7 +77,7 @@ export class SeenStores {
     const headers = seenStore.header === undefined ? undefined : { [identityHeader]: seenStore.header }
     const learned = Effect.flatMap(Effect.exit(this.options.send(store, { headers })), (exit) => {
       this.asked.delete(store)
-      // A server without that call responds with a defect.
+      // A middleware of the application may refuse that call, which arrives as a defect.
       if (exit._tag === "Success" || defectOf(exit.cause) !== undefined) this.identified.add(store)
       if (exit._tag === "Failure") return Effect.void
       const logged = seenStore.accept(exit.value)

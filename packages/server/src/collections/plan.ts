@@ -16,6 +16,7 @@ import { withListChunks } from "./listChunks.ts"
 import { liveMembers } from "./functions/liveTable.ts"
 import { sessionMembers } from "./locks/sessionTable.ts"
 import { checkedPayload } from "./writes/sentFields.ts"
+import { protocolMember } from "./protocolTable.ts"
 import { signatureMembers } from "./signatureTable.ts"
 import { structOf } from "../protocol/calls/payloads.ts"
 
@@ -24,8 +25,8 @@ export interface Plan {
   /** The API's entries, each with its key in the API as `tag`. The calls of a member are tagged `tag.operation`. */
   readonly members: ReadonlyArray<readonly [tag: string, member: Member]>
   /**
-   * `members` plus Weft's built-in members. One compares signatures. Each store has one for sessions and one for live
-   * queries.
+   * `members` plus Weft's built-in members. One compares signatures, and one checks the protocol. Each store has one
+   * for sessions and one for live queries.
    */
   readonly served: Plan["members"]
   readonly group: RpcGroup.RpcGroup<any>
@@ -64,7 +65,13 @@ const cachedPlan = (collections: object, find: (tag: string, handle: any) => Mem
     const member = find(tag, handle)
     return [tag, { ...member, table: withListChunks(member.table) }] as const
   })
-  const served = [...members, ...sessionMembers(members), ...liveMembers(members), ...signatureMembers(members)]
+  const served = [
+    ...members,
+    ...sessionMembers(members),
+    ...liveMembers(members),
+    ...signatureMembers(members),
+    protocolMember
+  ]
   const rpcs = served.flatMap(([tag, { signature, table }]) =>
     Object.entries(table).map(([name, operation]) =>
       rpcOf(`${tag}.${name}`, tag in collections, signature !== undefined, operation)

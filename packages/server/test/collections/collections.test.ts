@@ -293,7 +293,7 @@ describe("errors say what happened", () => {
       { maxCalls: 2 }
     ))
 
-  it("without a server, reads fail with Unavailable and writes with CommitUnknown", () =>
+  it("without a server, reads and writes fail with Unavailable, because none is sent", () =>
     Effect.gen(function* () {
       const between = yield* proxy(() => 1)
       const remote = Collections.layerRemote(collections, { ...quick, timeout: 100 }).pipe(
@@ -303,7 +303,7 @@ describe("errors say what happened", () => {
         const read = yield* Effect.flip(client.total.get)
         const write = yield* Effect.flip(client.total.increment)
         expect([read.reason._tag, read.isRetryable]).toEqual(["Unavailable", true])
-        expect([write.reason._tag, write.isRetryable]).toEqual(["CommitUnknown", false])
+        expect([write.reason._tag, write.isRetryable]).toEqual(["Unavailable", true])
       }).pipe(Effect.provide(remote))
     }).pipe(Effect.scoped, Effect.runPromise))
 

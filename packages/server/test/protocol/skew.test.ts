@@ -22,7 +22,7 @@ import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import * as Collections from "../../src/Collections.ts"
-import { oldestProtocol, protocol as ownProtocol } from "../../src/protocol/connection/protocols.ts"
+import { oldestProtocol, protocol as ownProtocol, protocolTag } from "../../src/protocol/connection/protocols.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
@@ -69,12 +69,16 @@ describe("collections that differ between client and server", () => {
 
   it("an error that the client does not know becomes Denied", () => {
     const Newer = RpcGroup.make(
+      Rpc.make(`${protocolTag}.check`, { payload: Schema.Unknown, success: Schema.Unknown }),
       Rpc.make("added.get", {
         success: Schema.Int,
         error: Schema.TaggedStruct("StoreError", { reason: Schema.String })
       })
     )
-    const newer = Newer.toLayer({ "added.get": () => Effect.fail({ _tag: "StoreError" as const, reason: "TooTired" }) })
+    const newer = Newer.toLayer({
+      [`${protocolTag}.check` as const]: () => Effect.succeed(null),
+      "added.get": () => Effect.fail({ _tag: "StoreError" as const, reason: "TooTired" })
+    })
     return connected(
       RpcServer.layer(Newer).pipe(Layer.provide(newer)),
       Effect.map(reasonOf(client.added.get), (reason) => expect(reason).toBe("Denied"))

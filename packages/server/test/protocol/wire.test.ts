@@ -44,7 +44,7 @@ const schemasOf = (rpc: Rpc.AnyWithProps) => ({
 const groupOf = (make: () => unknown) => Collections.rpcs({ it: make() as DRef.DRef<number> })
 const callsOf = (group: RpcGroup.Any) =>
   [...(group as RpcGroup.RpcGroup<Rpc.AnyWithProps>).requests.values()].filter(
-    ({ _tag }) => !_tag.startsWith("sessions")
+    ({ _tag }) => _tag.startsWith("it.") || _tag.startsWith("Store.")
   )
 
 it("each call of each collection has a binary form", () => {

@@ -11,6 +11,9 @@ export const protocol: number = 2
 /** The protocol of the oldest clients that a server serves. Never above that of the latest release. */
 export const oldestProtocol: number = 1
 
+/** The tag of the built-in member that checks the protocol where there is no handshake. */
+export const protocolTag = "protocol of the server"
+
 /** The refusal of a client whose protocol a server does not serve. It names the side to upgrade. */
 export const protocolMismatch = (ofClient: number, ofServer: number = protocol): Denied =>
   new Denied({
