@@ -80,7 +80,7 @@ const textOf = (defect: unknown): string => (defect instanceof Error ? defect.me
 
 /** The message for a protocol mismatch. It does not say whether the call took effect. */
 export const misunderstanding = (call: string, defect: unknown): string =>
-  `The server and this process do not understand each other at ${call}: ${textOf(defect)}. Use the same version of @weft/server, and the same collections and Schemas, on both sides`
+  `The server and this process do not understand each other at ${call}: ${textOf(defect)}. Use the same collections and Schemas on both sides`
 
 /** The error of a call that changed nothing. */
 export const protocolError = (call: string, defect: unknown): StoreError =>
