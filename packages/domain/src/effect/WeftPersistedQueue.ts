@@ -27,6 +27,7 @@ import * as Predicate from "effect/Predicate"
 import * as Schedule from "effect/Schedule"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
+import { errorWithoutSecrets } from "../backend/withoutSecrets.ts"
 import { millisOption } from "../backend/input/durations.ts"
 import { StoreError } from "../backend/StoreError.ts"
 import { checkOptions } from "../backend/input/knownOptions.ts"
@@ -66,7 +67,7 @@ class AttemptFailed extends Error {
   readonly backoff: Duration.Duration | undefined
 
   constructor(error: unknown, backoff?: Duration.Duration) {
-    super(error instanceof Error ? error.message : Inspectable.toStringUnknown(error))
+    super(error instanceof Error ? error.message : Inspectable.toStringUnknown(errorWithoutSecrets(error)))
     if (error instanceof Error) this.name = error.name
     this.backoff = backoff
   }

@@ -5,13 +5,13 @@
  * `effect/rpc` would notice the mismatch only when it encodes the response. By then a function has committed. The
  * server would log nothing, and the client would conclude that the server is of another release.
  */
-import type * as Cause from "effect/Cause"
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
-import { withFramesOf } from "@weft/domain/internal/client"
+import { typedErrorWithoutSecrets, withFramesOf } from "@weft/domain/internal/client"
 import type { Member, Operation } from "../collections/Kind.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
 import { wire } from "../protocol/Wire.ts"
@@ -51,11 +51,14 @@ export const conforming = ({ name, need, store }: Member, { error, mode, success
   if (need !== "function") return identity
   const checkResult = checkOf(success, (_, issue) => `its result does not match its Schema: ${issue}`)
   const checkError = checkOf(failuresOf(error), describeError)
-  const failChecked = (error: unknown, cause: Cause.Cause<unknown>) =>
-    Effect.matchCauseEffect(checkError(error), {
-      onSuccess: () => Effect.failCause(cause),
+  const failChecked = (original: unknown, cause: Cause.Cause<unknown>) => {
+    // The error is sent to the caller, and is stored as the outcome of the call.
+    const shown = error === undefined ? original : typedErrorWithoutSecrets(error, original)
+    return Effect.matchCauseEffect(checkError(shown), {
+      onSuccess: () => Effect.failCause(shown === original ? cause : withFramesOf(cause, Cause.fail(shown))),
       onFailure: (mismatch) => Effect.failCause(withFramesOf(cause, mismatch))
     })
+  }
   // A query's result is checked after its transaction has succeeded. So the reports of this process, which count failed
   // transactions, must be told of a mismatch.
   const checkAndCount = (value: unknown) =>

@@ -8,7 +8,7 @@ import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import { JsonCodec } from "@weft/domain/internal"
 import * as Worker from "../Worker.ts"
-import { asHandler } from "@weft/domain/internal/client"
+import { asHandler, errorWithoutSecrets, typedErrorWithoutSecrets } from "@weft/domain/internal/client"
 
 interface Defect {
   readonly _tag: "Defect"
@@ -86,15 +86,19 @@ const outcomeOf = (worker: Worker.Any, exit: Exit.Exit<unknown, unknown>): Effec
   if (Exit.isSuccess(exit)) return Effect.succeed({ _tag: "Done" })
   const failed = exit.cause.reasons.find(Cause.isFailReason)
   if (failed === undefined) return Effect.succeed(toDefect(Cause.squash(exit.cause)))
-  return Effect.match(Schema.encodeUnknownEffect(JsonCodec.of(worker.error))(failed.error), {
-    onSuccess: (error): RunOutcome => ({ _tag: "Failed", error }),
-    onFailure: () => toDefect(failed.error)
-  })
+  return Effect.match(
+    Schema.encodeUnknownEffect(JsonCodec.of(worker.error))(typedErrorWithoutSecrets(worker.error, failed.error)),
+    {
+      onSuccess: (error): RunOutcome => ({ _tag: "Failed", error }),
+      onFailure: () => toDefect(failed.error)
+    }
+  )
 }
 
 /** Describes an exception as data. */
-export const toDefect = (thrown: unknown): Defect =>
-  thrown instanceof Error
+export const toDefect = (original: unknown): Defect => {
+  const thrown = errorWithoutSecrets(original)
+  return thrown instanceof Error
     ? {
         _tag: "Defect",
         message: thrown.message,
@@ -102,6 +106,7 @@ export const toDefect = (thrown: unknown): Defect =>
         trace: (thrown.stack ?? "").slice(0, maxTraceLength)
       }
     : { _tag: "Defect", message: String(thrown), errorClass: "", trace: "" }
+}
 
 /** Returns the name and the error of a worker that failed. */
 export const failureOf = (worker: Worker.Any, outcome: Exclude<Outcome, { _tag: "Done" }>) =>

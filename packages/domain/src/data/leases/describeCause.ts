@@ -5,6 +5,7 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Formatter from "effect/Formatter"
+import { causeWithoutSecrets, errorWithoutSecrets } from "../../backend/withoutSecrets.ts"
 
 /** Characters kept of a `Cause` with its stacks. */
 const maxCauseCharacters = 8_000
@@ -64,20 +65,24 @@ const orElse = (read: () => string, fallback: () => string): string => {
 
 const remoteOf = (cause: Cause.Cause<unknown>) => Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
 
-/** The error of a handler and its causes, without stacks. */
+/** The error of a handler and its causes, without stacks and secrets. */
 export const messageOf = (cause: Cause.Cause<unknown>): string =>
   remoteOf(cause)?.message ??
   orElse(
     () =>
-      withCauses([Cause.squash(cause)])
+      withCauses([errorWithoutSecrets(Cause.squash(cause))])
         .map(lineOf)
         .join(", caused by "),
     () => "Error without a readable message"
   )
 
+/** Returns an error, and the errors in its fields, such as a `reason`. */
+const withWrapped = (error: unknown): ReadonlyArray<unknown> =>
+  error instanceof Error ? [error, ...Object.values(error).filter((field) => field instanceof Error)] : [error]
+
 const withStacks = (cause: Cause.Cause<unknown>): string => {
   const errors = cause.reasons.flatMap((reason) =>
-    reason._tag === "Interrupt" ? [] : [reason._tag === "Fail" ? reason.error : reason.defect]
+    reason._tag === "Interrupt" ? [] : withWrapped(reason._tag === "Fail" ? reason.error : reason.defect)
   )
   const pretty = Cause.pretty(cause)
   const details = withCauses(errors).flatMap((error) => {
@@ -92,12 +97,12 @@ const withStacks = (cause: Cause.Cause<unknown>): string => {
   return [pretty, ...details].join("\n")
 }
 
-/** All errors and defects with their stacks, causes and fields, in at most `maxCauseCharacters`. */
+/** All errors and defects with their stacks, causes and fields, but no secrets, in at most `maxCauseCharacters`. */
 export const describeCause = (cause: Cause.Cause<unknown>): string =>
   shorten(
     remoteOf(cause)?.cause ??
       orElse(
-        () => withStacks(cause),
+        () => withStacks(causeWithoutSecrets(cause)),
         () => messageOf(cause)
       ),
     maxCauseCharacters

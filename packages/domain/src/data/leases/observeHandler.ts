@@ -3,11 +3,15 @@
  * nothing of the engine.
  */
 import type * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import { TracerTimingEnabled } from "effect/References"
 import type * as Tracer from "effect/Tracer"
 import { messageOf, shorten } from "./describeCause.ts"
+import { causeWithoutSecrets } from "../../backend/withoutSecrets.ts"
 
-/** Characters of an error in the message of a log line. Its `Cause` is logged whole. */
+/** Characters of an error in the message of a log line. Its `Cause` is not cut. */
 const maxLoggedCharacters = 1_000
 
 /** Logs that `subject` has failed. */
@@ -18,9 +22,22 @@ export const logHandlerFailure = (
 ): Effect.Effect<void> => {
   const message = `${subject} failed. ${shorten(messageOf(cause), maxLoggedCharacters)}`
   // A logger may throw while it formats the cause. The message is then logged without the cause.
-  const logged = Effect.catchCause(Effect.logWarning(message, cause), () => Effect.logWarning(message))
+  const logged = Effect.catchCause(Effect.logWarning(message, causeWithoutSecrets(cause)), () =>
+    Effect.logWarning(message)
+  )
   return Effect.annotateLogs(logged, annotations)
 }
+
+/** Ends the current span if `self` fails. `Effect.withSpan` would hand the original errors to the tracer. */
+export const endingSpanWithoutSecrets = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.onError(self, (cause) =>
+    Effect.withFiber((fiber) => {
+      const { span } = fiber.cache
+      const nanos = fiber.getRef(TracerTimingEnabled) ? fiber.getRef(Clock.Clock).currentTimeNanosUnsafe() : 0n
+      if (span?._tag === "Span") span.end(nanos, Exit.failCause(causeWithoutSecrets(cause)))
+      return Effect.void
+    })
+  )
 
 /** Runs a handler in a span that begins a new trace. As a child of the worker's span, its trace would never end. */
 export const inHandlerSpan = <A, E, R>(
@@ -30,7 +47,7 @@ export const inHandlerSpan = <A, E, R>(
   attributes: Record<string, unknown>,
   links?: ReadonlyArray<Tracer.SpanLink>
 ): Effect.Effect<A, E, R> =>
-  Effect.withSpan(self, `process ${collection}`, {
+  Effect.withSpan(endingSpanWithoutSecrets(self), `process ${collection}`, {
     kind: "consumer",
     root: true,
     captureStackTrace: false,

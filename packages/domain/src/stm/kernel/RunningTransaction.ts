@@ -8,6 +8,7 @@ import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
+import { causeWithoutSecrets } from "../../backend/withoutSecrets.ts"
 import { unobservedClock } from "../../backend/time/hostClock.ts"
 import type { Committed } from "../../core/commits/Commit.ts"
 import type { Version } from "../../core/commits/Version.ts"
@@ -144,7 +145,10 @@ export class RunningTransaction {
     if (hooks === undefined) return Effect.void
     const log = (cause: Cause.Cause<never>) => {
       this.engine.noteFailure(`onCommit of ${this.label ?? "(no name)"}`, cause)
-      return Effect.logError("An effect given to Tx.onCommit failed; the transaction has committed", cause)
+      return Effect.logError(
+        "An effect given to Tx.onCommit failed; the transaction has committed",
+        causeWithoutSecrets(cause)
+      )
     }
     return Effect.uninterruptible(
       Effect.forEach(hooks, ({ effect }) => Effect.catchCause(effect, log), { discard: true })

@@ -10,6 +10,7 @@ import { hasCode, isDenial } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { maxCharacters } from "../../core/reports/Stats.ts"
 import { causesOf } from "../client/sqlOutages.ts"
+import { errorWithoutSecrets } from "../../backend/withoutSecrets.ts"
 
 /** The typed errors of Weft and Effect which say that something did not work. */
 const faultTags: ReadonlySet<unknown> = new Set([
@@ -91,8 +92,9 @@ const continuation = /(?:(?<=:) *\n\s*|\n +)(?:- )?/g
 export const innermostOf = (error: unknown): string => {
   // A message may be a getter that throws.
   const line = Result.try(() => {
-    const causes = causesOf(error)
-    return lineOf(causes.find(StoreError.is) ?? causes.at(-1) ?? error)
+    const shown = errorWithoutSecrets(error)
+    const causes = causesOf(shown)
+    return lineOf(causes.find(StoreError.is) ?? causes.at(-1) ?? shown)
   })
   return Result.getOrElse(line, () => "an error")
     .slice(0, maxCharacters)

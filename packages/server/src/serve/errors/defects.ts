@@ -8,7 +8,7 @@ import * as Stream from "effect/Stream"
 import type { CommitId } from "@weft/domain/core/commits/Commit"
 import { CommitUnknown, StoreError, Unavailable } from "@weft/domain/StoreError"
 import { storeError, unavailable } from "@weft/domain/internal/errors"
-import { formatFrames } from "@weft/domain/internal/client"
+import { causeWithoutSecrets, errorWithoutSecrets, formatFrames } from "@weft/domain/internal/client"
 import { defectOf, ServerDefect } from "../../protocol/protocolError.ts"
 import { seesDefects } from "./visibility.ts"
 
@@ -34,10 +34,10 @@ const adviceFor = (defect: unknown): string =>
 
 /** Logs a defect, and returns what the caller may know of it. */
 const report = Effect.fnUntraced(function* (name: string, died: Cause.Die) {
-  const cause = Cause.fromReasons([died])
+  const cause = causeWithoutSecrets(Cause.fromReasons([died]))
   yield* Effect.logError(`${name} has a defect${adviceFor(died.defect)}`, cause)
   const maySeeDefects = yield* seesDefects
-  const shown = maySeeDefects ? died.defect : hiddenDefectText
+  const shown = maySeeDefects ? errorWithoutSecrets(died.defect) : hiddenDefectText
   return {
     what: `The server failed at ${name}: ${shown instanceof Error ? shown.message : String(shown)}`,
     frames: maySeeDefects ? formatFrames(cause) : ""

@@ -19,7 +19,7 @@ import {
 } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { RetriesExhausted } from "@weft/domain/Tx"
-import { formatFrames } from "@weft/domain/internal/client"
+import { causeWithoutSecrets, formatFrames } from "@weft/domain/internal/client"
 import { refusals } from "../../auth/refusals.ts"
 import { isRetriesExhausted } from "../../protocol/protocolError.ts"
 import { type MaySee, unlessEndUser } from "./visibility.ts"
@@ -117,7 +117,7 @@ export const failForCaller = (label: string, maySee: MaySee = unlessEndUser) => 
   return <E>(error: E, cause?: Cause.Cause<unknown>): Effect.Effect<never, E | StoreError> =>
     Effect.flatMap(
       Effect.andThen(
-        Effect.logDebug(`${label} failed`, cause ?? error),
+        Effect.logDebug(`${label} failed`, causeWithoutSecrets(cause ?? Cause.fail(error))),
         Effect.orElseSucceed(maySee(error), () => false)
       ),
       (maySeeDetails) =>

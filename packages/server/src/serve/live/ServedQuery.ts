@@ -12,7 +12,7 @@ import { invalidInput, isStoreFailure, limitExceeded } from "@weft/domain/intern
 import { Store, type StoreShape } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { withFramesOf } from "@weft/domain/internal/client"
+import { causeWithoutSecrets, typedErrorWithoutSecrets, withFramesOf } from "@weft/domain/internal/client"
 import { noticingIdentity, visibleCaller } from "../../auth/visibleCaller.ts"
 import type { PartitionRef, QueryBody } from "../../collections/Kind.ts"
 import { checkedPayload, refusalOf } from "../../collections/writes/sentFields.ts"
@@ -96,10 +96,11 @@ export class ServedQuery {
       query.authorize &&
       new ServedQuery(tag, { ...query, success: Schema.Void, body: query.authorize, authorize: undefined }, maySee)
     this.valueText = encoderOf("result", valuePrefix, query.success)
-    const errorText = encoderOf("error", errorPrefix, failuresOf(query.error))
+    const failures = failuresOf(query.error)
+    const errorText = encoderOf("error", errorPrefix, failures)
     const redact = redactErrors(this.label)
     this.errorText = Effect.fnUntraced(function* (cause) {
-      const error = Cause.squash(cause)
+      const error = typedErrorWithoutSecrets(failures, Cause.squash(cause))
       const redacted = yield* redact(error, cause)
       const text = yield* errorText(redacted)
       if (redacted !== error) text.details = { error, text: yield* errorText(closedAsUnavailable(error)) }
@@ -146,7 +147,7 @@ export class ServedQuery {
    */
   private readonly failOnPartitionDefect = (defect: unknown): Effect.Effect<never, StoreError> => {
     const message = `${this.label} can't find its partition because of a defect. No result was returned. See the server log`
-    return Effect.andThen(Effect.logError(message, Cause.die(defect)), invalidInput(message))
+    return Effect.andThen(Effect.logError(message, causeWithoutSecrets(Cause.die(defect))), invalidInput(message))
   }
 
   /**

@@ -13,6 +13,7 @@ import * as Option from "effect/Option"
 import * as References from "effect/References"
 import * as Schedule from "effect/Schedule"
 import { RemoteFailure } from "../../../data/leases/describeCause.ts"
+import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { type Attempt, type Decision, decisionIn } from "./decisions.ts"
 
 /**
@@ -103,7 +104,7 @@ const advance = <A>(retry: Retry<A>, failed: Failed<A>, last?: Stepped): Effect.
 
 const byDefault = <A>(failed: Failed<A>, cause: Cause.Cause<unknown>): Effect.Effect<Stepped> =>
   Effect.andThen(
-    Effect.logError("The retry schedule of a job queue failed. The default one applies", cause),
+    Effect.logError("The retry schedule of a job queue failed. The default one applies", causeWithoutSecrets(cause)),
     advance(defaultRetry, failed)
   )
 

@@ -10,6 +10,7 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Semaphore from "effect/Semaphore"
+import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { untraced } from "../../../backend/untraced.ts"
 import { isOutage } from "../../../backend/errors.ts"
 import { withoutPromise } from "../../../backend/input/promises.ts"
@@ -211,6 +212,8 @@ export class OnDead<A> {
       return true
     })
     const message = `Job queue ${JSON.stringify(this.base.name)}: \`onDead\` failed for job ${JSON.stringify(death.job.id)}, and wrote nothing. It runs again in ${millis / 1_000} s`
-    return Effect.flatMap(delay, (isDelayed) => (isDelayed ? Effect.logWarning(message, cause) : Effect.void))
+    return Effect.flatMap(delay, (isDelayed) =>
+      isDelayed ? Effect.logWarning(message, causeWithoutSecrets(cause)) : Effect.void
+    )
   }
 }

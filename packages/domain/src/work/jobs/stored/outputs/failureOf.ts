@@ -9,6 +9,7 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { hasCode } from "../../../../backend/errors.ts"
 import { describeCause, messageOf, RemoteFailure, shorten } from "../../../../data/leases/describeCause.ts"
+import { typedErrorWithoutSecrets } from "../../../../backend/withoutSecrets.ts"
 import { tryRead } from "../../../../data/schema/CollectionValues.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Failure } from "../../types/JobTypes.ts"
@@ -32,7 +33,7 @@ export type Reason = Omit<StoredFailure, "attempt" | "started" | "session">
 const typedError = (errors: Outputs<any>, id: string, cause: Cause.Cause<unknown>, context: SchemaContext) => {
   const tried = cause.reasons
     .filter(Cause.isFailReason)
-    .map(({ error }) => Result.try(() => errors.encode(id, error, context)))
+    .map(({ error }) => Result.try(() => errors.encode(id, typedErrorWithoutSecrets(errors.schema, error), context)))
   return {
     error: Arr.getSuccesses(tried).find(({ value }) => JSON.stringify(value).length <= maxErrorCharacters),
     refusal: Arr.getFailures(tried).find(
