@@ -17,7 +17,21 @@ import * as Secrets from "../../../core/values/Secrets.ts"
 import { changed, copy, mapOrSame, rewriteAll } from "../astCopies.ts"
 import { secretsOf } from "../codec/redacted.ts"
 import { withAllRecordsStrict } from "../codec/strictRecords.ts"
-import { type Form, formOf, formsOf, isMistakenFor, isRecord, typeTagForm, typeTagKey } from "./forms.ts"
+import { formerRules, fromFormerTags, type TagNames } from "./formerTags.ts"
+import {
+  currentRules,
+  escape,
+  type Form,
+  formOf,
+  formsOf,
+  isMistakenFor,
+  isRecord,
+  isTypeTag,
+  type Rules,
+  typeTagForm,
+  typeTagKey,
+  unescape
+} from "./forms.ts"
 import { isPlain, unknownFromJson } from "./unknownJson.ts"
 import { zonedJson } from "./zonedJson.ts"
 
@@ -149,24 +163,24 @@ class Rewriter {
     // NaN and the infinities are written as strings, such as "NaN". If the union also has strings, these numbers become
     // a member of their own, which gets a type tag.
     const members = hasStrings ? given.flatMap(splitNumber) : given
-    const ambiguous = ambiguousOf(members, (member) => this.purpose === "storage" && isStringified(member))
+    const isAlwaysTagged = (member: AST) => this.purpose === "storage" && isStringified(member)
+    const names = tagNamesOf(members, isAlwaysTagged, currentRules)
+    const union = this.taggedUnion(ast, members, names)
+    if (!members.some((member) => formsOf(member).some(isRecord))) return union
+    const link = fromFormerTags(union, members, tagNamesOf(members, isAlwaysTagged, formerRules), names)
+    return link === undefined ? union : opaque(union, UnionJson, link)
+  }
+
+  private taggedUnion(ast: SchemaAST.Union, members: ReadonlyArray<AST>, names: TagNames): AST {
     // Two things can go wrong in a union. An *ambiguous* member has JSON that looks like another's, and gets a type
     // tag. A *greedy* member would accept a value that is meant for a later one, and is restricted by `exactly`.
     const greedy = new Set(members.filter((member, i) => mayShadow(member, members.slice(i + 1))))
-    if (ambiguous.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
-    const names: Array<string> = []
+    if (names.size + greedy.size === 0) return changed(ast, { types: mapOrSame(ast.types, this.rewrite) })
     const unambiguous = (member: AST): AST => {
-      if (!ambiguous.has(member)) {
-        const rewritten = this.rewrite(member)
-        return ambiguous.size > 0 && acceptsTypeTag(member) ? opaque(rewritten, ownJsonOf(member, members)) : rewritten
-      }
-      const name = nameOf(member)
-      const earlier = names.filter((each) => each === name).length
-      names.push(name)
-      return withTypeTag(
-        isStringified(member) ? member : this.rewrite(member),
-        earlier === 0 ? name : `${name} ${earlier + 1}`
-      )
+      const name = names.get(member)
+      if (name !== undefined) return withTypeTag(isStringified(member) ? member : this.rewrite(member), name)
+      const rewritten = this.rewrite(member)
+      return names.size > 0 && acceptsTypeTag(member) ? opaque(rewritten, ownJsonOf(member, members)) : rewritten
     }
     const types = members.map((member, i) =>
       greedy.has(member) ? exactly(unambiguous(member), members.slice(i + 1)) : unambiguous(member)
@@ -208,20 +222,36 @@ const dateInUtc = (ast: AST): AST | undefined => {
  * Returns the members of a union that need a type tag. A member whose values are their own JSON never gets one. Any
  * other member gets a type tag if its JSON could be taken for that of an untagged member.
  */
-const ambiguousOf = (members: ReadonlyArray<AST>, isAlwaysTagged: (member: AST) => boolean): ReadonlySet<AST> => {
+const ambiguousOf = (
+  members: ReadonlyArray<AST>,
+  isAlwaysTagged: (member: AST) => boolean,
+  rules: Rules
+): ReadonlySet<AST> => {
   const ambiguous = new Set(members.filter(isAlwaysTagged))
-  const plain = members.filter(isOwnJson).flatMap((member) => (isNumber(member) ? [] : formsOf(member)))
+  const plain = members.filter(isOwnJson).flatMap((member) => (isNumber(member) ? [] : rules.formsOf(member)))
   if (members.some(isNumber)) plain.push({ type: "number" })
   const others = members.filter((member) => !isOwnJson(member) && !ambiguous.has(member))
   for (const member of others) {
-    const forms = formsOf(member)
-    const isAmbiguous = member.encoding?.[0].transformation === numberFromJson || overlap(forms, plain)
+    const forms = rules.formsOf(member)
+    const isAmbiguous = member.encoding?.[0].transformation === numberFromJson || overlap(forms, plain, rules)
     if (isAmbiguous) ambiguous.add(member)
     else plain.push(...forms)
   }
   if (ambiguous.size === 0) return ambiguous
   // Once the union has type tags, a member whose JSON could be taken for one needs a type tag itself.
-  return new Set([...ambiguous, ...others.filter((member) => overlap(formsOf(member), [typeTagForm]))])
+  return new Set([...ambiguous, ...others.filter((member) => overlap(rules.formsOf(member), [typeTagForm], rules))])
+}
+
+/** Names the type tags of a union. Members with the same name are numbered in their order. */
+const tagNamesOf = (members: ReadonlyArray<AST>, isAlwaysTagged: (member: AST) => boolean, rules: Rules): TagNames => {
+  const ambiguous = ambiguousOf(members, isAlwaysTagged, rules)
+  const byName = Map.groupBy(
+    members.filter((member) => ambiguous.has(member)),
+    nameOf
+  )
+  return new Map(
+    [...byName].flatMap(([name, same]) => same.map((member, i) => [member, i === 0 ? name : `${name} ${i + 1}`]))
+  )
 }
 
 /**
@@ -312,25 +342,28 @@ const opaque = (ast: AST, encoded: Schema.Top = Schema.Json, link = SchemaTransf
  */
 const escaped = (record: AST): AST => opaque(record, RecordJson, recordFromJson)
 
-const hasTagKey = Predicate.hasProperty(typeTagKey)
-
 /**
  * Counts as `Schema.Json`, but leaves the entries to the record's parser. Testing them twice would double its time.
  * It accepts only plain objects, or it would take other members' values when a container converts a union again.
  */
 const RecordJson = Schema.declare(isPlain, { ...Schema.Json.ast.annotations, expected: "object" }).check(
-  Schema.makeFilter((json) => !hasTagKey(json) || json[typeTagKey] === "literal", {
-    expected: `a record, with the type tag "literal" if it has the key ${typeTagKey}`
+  Schema.makeFilter((json) => !isTypeTag(json) || json[typeTagKey] === "literal", {
+    expected: "a record, not the type tag of another value"
   })
 )
 
-const recordFromJson = SchemaTransformation.transform<Schema.Json, Schema.Json>({
-  decode: (json) => (hasTagKey(json) ? (json as Schema.JsonObject)["value"]! : json),
-  encode: (record) => (hasTagKey(record) ? { [typeTagKey]: "literal", value: record } : record)
-})
+const recordFromJson = SchemaTransformation.transform<Schema.Json, Schema.Json>({ decode: unescape, encode: escape })
 
-const overlap = (written: ReadonlyArray<Form>, read: ReadonlyArray<Form>): boolean =>
-  written.some((form) => read.some((other) => isMistakenFor(form, other)))
+const isJson = Schema.is(Schema.Json)
+
+/** Like `RecordJson`, for a union with a record. */
+const UnionJson = Schema.declare(
+  (json): json is Schema.Json => (isPlain(json) && !isTypeTag(json)) || isJson(json),
+  Schema.Json.ast.annotations
+)
+
+const overlap = (written: ReadonlyArray<Form>, read: ReadonlyArray<Form>, rules = currentRules): boolean =>
+  written.some((form) => read.some((other) => rules.isMistakenFor(form, other)))
 
 /** The members of a union, also those of the unions in it. */
 const membersOf = (union: SchemaAST.Union, seen: Set<AST>): ReadonlyArray<AST> =>
@@ -379,7 +412,7 @@ const isStringified = (ast: AST): boolean =>
 
 /**
  * Returns the name in the type tag of a member. It does not depend on the other members. If two have the same name,
- * `Rewriter.union` numbers them.
+ * `tagNamesOf` numbers them.
  */
 const nameOf = (ast: AST): string => {
   switch (ast._tag) {

@@ -2,11 +2,27 @@
  * Finds out what the JSON of a Schema looks like from outside, and whether two members of a union can look the same.
  * `JsonCodec.ts` gives such a member a type tag, by wrapping its JSON as `{ $weft: name, value }`.
  */
+import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 
 /** The property by which an object names the type of its `value`. */
 export const typeTagKey = "$weft"
+
+type TypeTag = { readonly [typeTagKey]: string; readonly value: Schema.Json }
+
+const hasTagKey = Predicate.hasProperty(typeTagKey)
+
+export const isTypeTag = (json: unknown): json is TypeTag =>
+  hasTagKey(json) && typeof json[typeTagKey] === "string" && "value" in json && Object.keys(json).length === 2
+
+/** Wraps the JSON of a record that has the key `$weft`. */
+export const escape = (record: Schema.Json): Schema.Json =>
+  hasTagKey(record) ? { [typeTagKey]: "literal", value: record } : record
+
+/** Undoes `escape`. It leaves the bare key `$weft`, which 634d63edc wrote. */
+export const unescape = (json: Schema.Json): Schema.Json =>
+  isTypeTag(json) && json[typeTagKey] === "literal" && hasTagKey(json.value) ? json.value : json
 
 /** One way in which the JSON of a Schema can look. */
 export interface Form {
@@ -97,11 +113,14 @@ const literalsOf = (ast: SchemaAST.AST): ReadonlyArray<unknown> | undefined => {
  * Whether JSON of the form `written` may be accepted as the form `read`. Returns `true` if in doubt, which only costs a
  * needless type tag.
  */
-export const isMistakenFor = (written: Form, read: Form): boolean => {
+export const isMistakenFor = (written: Form, read: Form): boolean =>
+  // A record escapes the key `$weft`.
+  !([written, read].includes(typeTagForm) && [written, read].some(isRecord)) && hasFieldsOf(written, read)
+
+/** Whether JSON of the form `written` may have the type of `read`, and all its required fields. */
+export const hasFieldsOf = (written: Form, read: Form): boolean => {
   if (written.type === "any" || read.type === "any") return true
   if (written.type !== read.type) return false
-  // A record escapes the key `$weft` (`JsonCodec.ts`).
-  if ([written, read].includes(typeTagForm) && [written, read].some(isRecord)) return false
   return [...(read.fields ?? [])].every(([name, { isRequired, literals }]) => {
     if (!isRequired) return true
     const field = written.fields?.get(name)
@@ -109,3 +128,11 @@ export const isMistakenFor = (written: Form, read: Form): boolean => {
     return literals === undefined || field.literals?.some((literal) => literals.includes(literal)) !== false
   })
 }
+
+/** What decides which members of a union get a type tag. */
+export interface Rules {
+  readonly formsOf: typeof formsOf
+  readonly isMistakenFor: typeof isMistakenFor
+}
+
+export const currentRules: Rules = { formsOf, isMistakenFor }
