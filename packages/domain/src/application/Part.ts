@@ -7,6 +7,7 @@ import type { Progress } from "../admin/backup/BackupTypes.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import type { WholeSet } from "../partitions/WholeSet.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
+import type { Entry } from "../tenants/Directory.ts"
 import type { TenantStores } from "../tenants/TenantStores.ts"
 
 /**
@@ -18,6 +19,16 @@ export type Part<D = never> = { readonly name: string } & (
   | { readonly kind: "partitions"; readonly all: WholeSet<StoreError, never> }
   | { readonly kind: "tenants"; readonly all: TenantStores<StoreError, never, D> }
 )
+
+/** What a backup folder says of a part. Without a manifest, its files have no checksum to compare. */
+export interface ListedPart extends Pick<Part, "kind" | "name"> {
+  readonly files: ReadonlyArray<{
+    readonly file: string
+    readonly checksum?: string
+    readonly tenant?: string | undefined
+  }>
+  readonly entries?: ReadonlyArray<readonly [string, Entry]> | undefined
+}
 
 /** Returns the callback that follows the progress of one more file. */
 export type TrackProgress = () => (progress: Progress) => Effect.Effect<void>

@@ -9,28 +9,30 @@ import * as Stream from "effect/Stream"
 import * as Backup from "../admin/backup/Backup.ts"
 import { writeAtomically } from "../admin/backup/writeAtomically.ts"
 import { corrupt, invalidInput } from "../backend/errors.ts"
+import { checkSameBackup } from "../partitions/WholeSet.ts"
 import { Entry } from "../tenants/Directory.ts"
-import { inParallel, type Part, type TrackProgress } from "./Part.ts"
+import { listFormer } from "./formerFolders.ts"
+import { inParallel, type ListedPart, type TrackProgress } from "./Part.ts"
 
 const manifestFile = "application.json"
 
 /** The directory of a class of tenants, when the tenants were copied. Only a tenant that was ready has a file. */
 const Entries = Schema.Array(Schema.Tuple([Schema.String, Entry]))
 
-const ListedFile = Schema.Struct({
+const FileJson = Schema.Struct({
   file: Schema.String.check(Schema.isPattern(/^([\w-]+\/)?[\w-]+\.backup$/)),
   checksum: Schema.String,
   tenant: Schema.optional(Schema.String)
 })
 
-const ListedPart = Schema.Struct({
+const PartJson = Schema.Struct({
   kind: Schema.Literals(["store", "partitions", "tenants"]),
   name: Schema.String,
-  files: Schema.Array(ListedFile),
+  files: Schema.Array(FileJson),
   entries: Schema.optional(Entries)
 })
 
-const Manifest = Schema.fromJsonString(Schema.Struct({ format: Schema.Literal(1), parts: Schema.Array(ListedPart) }))
+const Manifest = Schema.fromJsonString(Schema.Struct({ format: Schema.Literal(1), parts: Schema.Array(PartJson) }))
 
 /** The backup of one store. `file` is its path within the folder. */
 export interface SavedFile extends Backup.Summary {
@@ -39,15 +41,16 @@ export interface SavedFile extends Backup.Summary {
 }
 
 /** The backup of one part. */
-export interface SavedPart extends Pick<Part, "kind" | "name"> {
+export interface SavedPart extends ListedPart {
   readonly files: ReadonlyArray<SavedFile>
-  readonly entries?: typeof Entries.Type | undefined
 }
 
 /** A folder whose files `verify` has checked. */
 export interface Verified {
   readonly folder: string
   readonly parts: ReadonlyArray<SavedPart>
+  /** Whether the folder has only some stores of the application, and not their names (`formerFolders.ts`). */
+  readonly isFormer: boolean
 }
 
 export const writeManifest = Effect.fnUntraced(function* (folder: string, parts: ReadonlyArray<SavedPart>) {
@@ -55,28 +58,37 @@ export const writeManifest = Effect.fnUntraced(function* (folder: string, parts:
   yield* writeAtomically(`${folder}/${manifestFile}`, Stream.encodeText(Stream.succeed(text)), () => Effect.void)
 })
 
+const list = Effect.fnUntraced(function* (folder: string) {
+  const fs = yield* FileSystem.FileSystem
+  const path = `${folder}/${manifestFile}`
+  const former = (yield* fs.exists(path)) ? [] : yield* listFormer(folder)
+  if (former.length > 0) return { parts: former, isFormer: true }
+  const parts: ReadonlyArray<ListedPart> = (yield* Schema.decodeEffect(Manifest)(yield* fs.readFileString(path))).parts
+  return { parts, isFormer: false }
+})
+
 /** Checks that a backup is complete, and that each file is the one that was written there. Needs no store. */
 export const verify = Effect.fnUntraced(function* (folder: string, trackProgress?: TrackProgress) {
-  const text = (yield* FileSystem.FileSystem).readFileString(`${folder}/${manifestFile}`)
-  const manifest = yield* Effect.mapError(Effect.flatMap(text, Schema.decodeEffect(Manifest)), (cause) =>
+  const listed = yield* Effect.mapError(list(folder), (cause) =>
     invalidInput(
       `${folder} has no readable ${manifestFile}. Nothing was changed. Use a folder from a \`weft backup --module\` that has succeeded`,
       { cause }
     )
   )
-  const verifyFile = Effect.fnUntraced(function* ({ checksum, file, tenant }: typeof ListedFile.Type) {
+  const verifyFile = Effect.fnUntraced(function* ({ checksum, file, tenant }: ListedPart["files"][number]) {
     const summary = yield* Effect.catchTag(
       Backup.verify(Backup.fromFile(`${folder}/${file}`), { onProgress: trackProgress?.() }),
       "StoreError",
       ({ reason }) => corrupt(`${file} can't be restored: ${reason.message}`)
     )
-    if (summary.checksum === checksum) return { ...summary, file, tenant }
+    if (checksum === undefined || summary.checksum === checksum) return { ...summary, file, tenant }
     return yield* invalidInput(
       `${file} is the backup of another store, or from another time. Nothing was changed. Use all files of one backup, with their names`
     )
   })
-  const parts = yield* Effect.forEach(manifest.parts, (part) =>
+  const parts = yield* Effect.forEach(listed.parts, (part) =>
     Effect.map(Effect.forEach(part.files, verifyFile, inParallel), (files): SavedPart => ({ ...part, files }))
   )
-  return { folder, parts } satisfies Verified
+  for (const { files, kind } of parts) if (kind === "partitions") yield* checkSameBackup(files)
+  return { folder, parts, isFormer: listed.isFormer } satisfies Verified
 })

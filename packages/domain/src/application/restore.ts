@@ -18,6 +18,7 @@ import { invalidInput } from "../backend/errors.ts"
 import type { StoreError } from "../backend/StoreError.ts"
 import { TenantRestore } from "../tenants/TenantRestore.ts"
 import { findAliases } from "./aliases.ts"
+import { matchFormer } from "./formerFolders.ts"
 import { inParallel, labelOf, type Part, type TrackProgress } from "./Part.ts"
 import type { SavedPart, Verified } from "./manifest.ts"
 import { type Options as TargetOptions, Target, type WithStore } from "./Target.ts"
@@ -73,16 +74,20 @@ const run = (step: "close" | "fill" | "open", targets: ReadonlyArray<Target>) =>
 
 /**
  * Restores the parts, which are in the order of `backUp`. Returns the parts of the backup without the tenants that stay
- * removed, the names of these tenants, and whether a directory was empty, so that it knew of no removals.
+ * removed, the names of these tenants, whether a directory was empty, so that it knew of no removals, and the labels of
+ * the parts that a former folder lacks.
  */
 export const restore = Effect.fnUntraced(function* <D>(
-  parts: ReadonlyArray<Part<D>>,
+  application: ReadonlyArray<Part<D>>,
   backup: Verified,
   { onBegin, replace, trackProgress }: Options
 ) {
-  yield* checkParts(parts, backup.parts)
+  const { parts, saved: savedParts } = backup.isFormer
+    ? yield* matchFormer(application, backup.parts)
+    : { parts: application, saved: backup.parts }
+  yield* checkParts(parts, savedParts)
   const plans = yield* Effect.forEach(parts, (part) => {
-    const saved = backup.parts.find((each) => labelOf(each) === labelOf(part))!
+    const saved = savedParts.find((each) => labelOf(each) === labelOf(part))!
     return planOf(part, saved, { folder: backup.folder, replace, trackProgress })
   })
   const all = plans.flatMap(({ targets }) => targets)
@@ -121,6 +126,7 @@ export const restore = Effect.fnUntraced(function* <D>(
       files: saved.files.filter(({ tenant }) => tenants?.removed.has(tenant!) !== true)
     })),
     removed: classes.flatMap(({ removed }) => [...removed]),
-    hadEmptyDirectory: classes.some(({ wasEmpty }) => wasEmpty)
+    hadEmptyDirectory: classes.some(({ wasEmpty }) => wasEmpty),
+    leftOut: application.filter((part) => !parts.includes(part)).map(labelOf)
   }
 }, asRestore)

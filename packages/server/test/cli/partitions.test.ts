@@ -85,6 +85,32 @@ it("backs up and restores all partitions, and refuses files of different backups
     })
   ))
 
+it("restores a folder of partitions without a manifest, unless it is incomplete or mixed", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, Bank, weft } = yield* setUp
+      for (const day of ["monday", "tuesday"]) {
+        yield* Effect.provide(Bank.all(note.set(day)), Bank.layer)
+        yield* weft("backup", at(day))
+      }
+      // The files of 634d63edc were in the folder itself.
+      const former = at("monday/0-Bank")
+      expect((yield* weft("restore", former, "--check", "--json")).printed).toMatch(/"partition":0.*\n.*"partition":1/)
+      expect((yield* weft("restore", former)).errors).toContain("add --replace")
+      expect((yield* weft("restore", former, "--replace")).exitCode).toBe(0)
+      expect(yield* Effect.provide(Bank.all(note.get), Bank.layer)).toEqual(["monday", "monday"])
+      const refusal = (folder: string) => Effect.map(weft("restore", folder, "--replace"), ({ errors }) => errors)
+      rmSync(at("tuesday/application.json"))
+      expect(yield* refusal(at("tuesday"))).toContain("no readable application.json")
+      copyFileSync(at("tuesday/0-Bank/1.backup"), `${former}/1.backup`)
+      expect(yield* refusal(former)).toContain("from a different backup")
+      rmSync(`${former}/1.backup`)
+      expect(yield* refusal(former)).toContain("is one of 2, but there are 1")
+      writeFileSync(at("tuesday/0-Bank/application.json"), "{")
+      expect(yield* refusal(at("tuesday/0-Bank"))).toContain("no readable application.json")
+    })
+  ))
+
 it("problems reports a job that is late in an outbox, and a partition that can't be opened", () =>
   run(
     Effect.gen(function* () {

@@ -2,13 +2,13 @@
  * Tests `weft backup`, `restore` and `problems` with `--module`, on tenants in files. The store `Shared` has the
  * directory of tenant names, and the wake-up jobs that open a closed tenant.
  */
-import { copyFileSync, existsSync, mkdirSync, readdirSync, rmSync, writeFileSync } from "node:fs"
+import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs"
 import * as path from "node:path"
 import { Effect, Layer, Schema, Stream } from "effect"
 import { TestClock } from "effect/testing"
 import { expect, it } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
-import { DJobs, DRef, Store, Tenants } from "@weft/domain"
+import { DJobs, DRef, Partitions, Store, Tenants } from "@weft/domain"
 import { restoreMarker } from "@weft/domain/core/SystemKeys"
 import { fromCounter } from "@weft/domain/core/values/Value"
 import { Operation } from "@weft/domain/unstable"
@@ -146,6 +146,59 @@ it("restore into new stores adds a wake-up job for each tenant, and refuses an i
       expect(printed).toMatch(/waiting +2/)
       copyFileSync(at("tuesday/1-Tenants/1-globex.backup"), at("monday/1-Tenants/1-globex.backup"))
       expect(stableText((yield* weft("restore", at("monday"), "--replace")).errors)).toMatchSnapshot()
+    })
+  ))
+
+/** Makes the folder that 634d63edc would have written in place of a backup. Its files had the same format. */
+const copyAsFormer = (from: string, to: string) => {
+  mkdirSync(to)
+  const [shared, { entries, files }] = JSON.parse(readFileSync(`${from}/application.json`, "utf8")).parts
+  const copy = ({ checksum, file }: { checksum: string; file: string }, name = path.basename(file)) => {
+    copyFileSync(`${from}/${file}`, `${to}/${name}`)
+    return { file: name, checksum }
+  }
+  const tenants = entries.map(([tenant, entry]: [string, unknown]) => {
+    const file = files.find((each: { tenant: string }) => each.tenant === tenant)
+    return { tenant, entry, copy: file && copy(file) }
+  })
+  writeFileSync(`${to}/tenants.json`, JSON.stringify({ directory: copy(shared.files[0], "directory.backup"), tenants }))
+}
+
+it("restores a folder with tenants.json, and leaves the module's other stores as they are", () =>
+  run(
+    Effect.gen(function* () {
+      const { at, backend, drop, notes, Orgs, script, weft, write } = yield* setUp
+      for (const name of ["a/b", "gone", "left"]) yield* write(name, "monday")
+      yield* script(Orgs.remove("gone"))
+      yield* weft("backup", at("current"))
+      copyAsFormer(at("current"), at("monday"))
+      for (const name of ["a/b", "new"]) yield* write(name, "tuesday")
+      yield* script(Orgs.remove("left"))
+      const main = Store.layer(backend("main"))
+      yield* Effect.provide(note.set("tuesday"), main)
+      const restoreWith = (name: string, exports: object) => {
+        Object.assign(globalThis, { [at(name)]: { stores: [main, Shared.layer(backend("shared"))], ...exports } })
+        writeFileSync(at(name), `export const { A, B, stores } = globalThis[${JSON.stringify(at(name))}]`)
+        return Effect.promise(() => runWeft({})("restore", at("monday"), "--replace", "--module", at(name)))
+      }
+      class Teams extends Tenants.Service<Teams>()("Teams", { backend, directory: Shared }) {}
+      class Bank extends Partitions.Service<Bank>()("Bank", { count: 1, backend: () => backend("bank") }) {}
+      expect((yield* restoreWith("two.mjs", { A: Orgs, B: Teams })).errors).toContain("the module exports 2")
+      expect((yield* restoreWith("none.mjs", { A: Bank })).errors).toContain("the module exports 0")
+      const { errors, exitCode } = yield* restoreWith("more.mjs", { A: Orgs, B: Bank })
+      expect(exitCode).toBe(0)
+      expect(errors).toMatch(/Not restored: the store .*\nNot restored: the partitions "Bank"[^]*"left" was removed/)
+      expect(yield* notes).toEqual(["a/b: monday", "new: tuesday"])
+      expect(yield* Effect.provide(note.get, main)).toBe("tuesday")
+      drop("")
+      expect((yield* weft("restore", at("monday"))).exitCode).toBe(0)
+      expect(yield* notes).toEqual(["a/b: monday", "left: monday"])
+      expect((yield* Effect.flip(script(Orgs.create("gone")))).message).toContain("was removed")
+      expect((yield* weft("restore", at("monday"), "--check")).exitCode).toBe(0)
+      copyFileSync(at("monday/0-a_b.backup"), at("monday/1-left.backup"))
+      expect((yield* weft("restore", at("monday"), "--check")).errors).toContain("the backup of another store")
+      rmSync(at("monday/tenants.json"))
+      expect((yield* weft("restore", at("monday"), "--check")).errors).toContain("no readable application.json")
     })
   ))
 
