@@ -88,6 +88,16 @@ it.for<[string, AnyCodec, unknown, unknown, unknown]>([
   expect(Schema.encodeSync(JsonCodec.stored(schema))(value)).toEqual(current)
 })
 
+it("can write the former JSON", () => {
+  const write = Schema.encodeSync(JsonCodec.former(Schema.Tuple([OrStruct, OrStruct, Labels, Schema.Headers])))
+  expect(write([a, { n: 1 }, key, Headers.fromInput(key)])).toEqual([
+    tag("object", a),
+    tag("object 2", { n: 1 }),
+    key,
+    key
+  ])
+})
+
 it("reads a secret record", () => {
   const json = { ...tag("secrets", tag("Redacted", key)), paths: [[]] }
   expect(Redacted.value(read(UndefinedOr(Schema.Redacted(Labels)), json) as Redacted.Redacted<unknown>)).toEqual(key)

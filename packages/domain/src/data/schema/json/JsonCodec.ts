@@ -71,6 +71,9 @@ export const stored = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => 
  */
 export const fromSql = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forSql)
 
+/** Like `of`, but writes records as 634d63edc did (`formerTags.ts`). Only to match a hash that it has stored. */
+export const former = <S extends Schema.Constraint>(schema: S): JsonCodec<S> => codecOf(schema, forFormerText)
+
 /**
  * Returns a Schema for RPCs that is safe under any serialization, since the user chooses that. It encodes values to
  * JSON even if the serialization is binary. `SchemaBinary` of Effect 4.2 sends no types, so a peer with another
@@ -84,11 +87,13 @@ export const unambiguous = <S extends Schema.Constraint>(
 const codecOf = <S extends Schema.Constraint>(schema: S, rewriter: Rewriter): JsonCodec<S> =>
   Schema.toCodecJson(Schema.make<Schema.Codec<S["Type"], unknown>>(rewriter.rewrite(withAllRecordsStrict(schema.ast))))
 
+type Purpose = "text" | "storage" | "sql" | "former text"
+
 /** Rewrites a Schema so that its JSON is unambiguous. Returns the same node if nothing below it changes. */
 class Rewriter {
-  private readonly purpose: "text" | "storage" | "sql"
+  private readonly purpose: Purpose
 
-  constructor(purpose: "text" | "storage" | "sql") {
+  constructor(purpose: Purpose) {
     this.purpose = purpose
   }
 
@@ -112,7 +117,7 @@ class Rewriter {
           propertySignatures: mapOrSame(ast.propertySignatures, (field) => changed(field, this.typeOf(field))),
           indexSignatures: mapOrSame(ast.indexSignatures, (entry) => changed(entry, this.typeOf(entry)))
         })
-        return ast.indexSignatures.length === 0 ? struct : escaped(struct)
+        return ast.indexSignatures.length === 0 ? struct : this.record(struct)
       }
       case "Arrays":
         return changed(ast, {
@@ -136,6 +141,10 @@ class Rewriter {
     }
   }
 
+  private record(ast: AST): AST {
+    return this.purpose === "former text" ? ast : escaped(ast)
+  }
+
   private typeOf({ type }: { readonly type: AST }) {
     return { type: this.rewrite(type) }
   }
@@ -148,7 +157,7 @@ class Rewriter {
     if (ast.typeParameters.length > 0 || effectTypeOf(ast) !== undefined) {
       const declared = changed(withExactZone(ast), { typeParameters: mapOrSame(ast.typeParameters, this.rewrite) })
       // A type such as `Headers` is a record only in JSON. A secret is written as its value, which is escaped already.
-      return effectTypeOf(ast) !== "Redacted" && formsOf(ast).every(isRecord) ? escaped(declared) : declared
+      return effectTypeOf(ast) !== "Redacted" && formsOf(ast).every(isRecord) ? this.record(declared) : declared
     }
     // A declared type of the user's own may encode to a union, which may need type tags. So its encoded side is
     // rewritten, too.
@@ -164,10 +173,12 @@ class Rewriter {
     // a member of their own, which gets a type tag.
     const members = hasStrings ? given.flatMap(splitNumber) : given
     const isAlwaysTagged = (member: AST) => this.purpose === "storage" && isStringified(member)
+    const formerNames = () => tagNamesOf(members, isAlwaysTagged, formerRules)
+    if (this.purpose === "former text") return this.taggedUnion(ast, members, formerNames())
     const names = tagNamesOf(members, isAlwaysTagged, currentRules)
     const union = this.taggedUnion(ast, members, names)
     if (!members.some((member) => formsOf(member).some(isRecord))) return union
-    const link = fromFormerTags(union, members, tagNamesOf(members, isAlwaysTagged, formerRules), names)
+    const link = fromFormerTags(union, members, formerNames(), names)
     return link === undefined ? union : opaque(union, UnionJson, link)
   }
 
@@ -203,6 +214,7 @@ const splitNumber = (ast: AST): ReadonlyArray<AST> => {
 
 const forText = new Rewriter("text")
 const forStorage = new Rewriter("storage")
+const forFormerText = new Rewriter("former text")
 const forSql = new Rewriter("sql")
 
 /**
