@@ -4,10 +4,9 @@
  */
 import { expect, it } from "@effect/vitest"
 import { Deferred, Effect, Exit, Option, Schema } from "effect"
-import { DJobs, DMap, DQueue, DRef, DTopic, Lock, Tx, View } from "@weft/domain"
-import { removeSession, sessionId } from "@weft/domain/test/locks/deadSessions"
+import { DJobs, DMap, DQueue, DTopic, Lock, Tx, View } from "@weft/domain"
 import { StoreTupleSpace } from "@weft/tuplespace"
-import { memory, open } from "./twiceKit.ts"
+import { open } from "./twiceKit.ts"
 
 const value = Schema.String
 const notes = DMap.make("notes", { key: value, value })
@@ -110,36 +109,5 @@ it.live("a leased item and a leased tuple are settled in their own store", () =>
     const leases = own(Effect.all([queue.takeLeased, tuples.takeLeased(["a"])]))
     yield* other(Effect.scoped(Effect.flatMap(leases, ([item, tuple]) => Effect.andThen(item.done, tuple.done))))
     expect(yield* own(Effect.all([queue.poll, tuples.count(["a"])]))).toEqual([Option.none(), 0])
-  })
-)
-
-it.live("a lost lock fails only writes through its own Store, and its token fences writes through another Store", () =>
-  Effect.gen(function* () {
-    const backend = memory()
-    // `second` has the same data as `own`. `rival` is another process.
-    const [own, second, rival] = [yield* open(backend), yield* open(backend), yield* open(backend)]
-    const lastToken = DRef.make("lastToken", { value: Schema.Int, initial: 0 })
-    const fenced = Tx.fn("fenced")(function* (token: number, text: string) {
-      if (token < (yield* lastToken.get)) return yield* Effect.fail("stale")
-      yield* lastToken.set(token)
-      return yield* notes.set("fenced", text)
-    })
-    const lock = Lock.write("/a")
-    const { guard, token } = yield* own(lock.scoped)
-    const session = yield* own(sessionId)
-    // A process that pauses notices the loss only after its next writes. Here `uninterruptible` has that effect.
-    const paused = Effect.gen(function* () {
-      yield* second(fenced(token, "early"))
-      expect(yield* rival(removeSession(session))).toBe(true)
-      yield* rival(Effect.scoped(Effect.flatMap(lock.scoped, (held) => fenced(held.token, "of the rival"))))
-      yield* second(notes.set("unchecked", "late"))
-      yield* Effect.ignore(second(fenced(token, "late")))
-      yield* own(notes.set("checked", "late"))
-    })
-    expect(String(yield* Effect.flip(own(guard(Effect.uninterruptible(paused)))))).toContain("LockLost")
-    expect(yield* rival(notes.entries())).toEqual([
-      ["fenced", "of the rival"],
-      ["unchecked", "late"]
-    ])
   })
 )

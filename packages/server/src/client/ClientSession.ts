@@ -241,6 +241,11 @@ export class ClientSession extends SessionEnd {
     })
   })
 
+  /** Asks a server whether the session is still open. */
+  readonly confirm: Effect.Effect<boolean> = Effect.suspend(() =>
+    Effect.raceFirst(Effect.as(Effect.ignore(this.lost), false), this.#renew)
+  )
+
   #endByStore(): void {
     this.isEndedByStore ||= !this.isLost() || this.#isOutdated
     this.end("the store no longer has it")

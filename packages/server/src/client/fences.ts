@@ -3,36 +3,47 @@
  *
  * A client may lose a lock without noticing, for example during a pause. So each call under a lock names that lock in a
  * header, and the server commits the call only while the lock is held. A lock in that role is a *fence*.
+ *
+ * A write also names the caller's *foreign* fences: the locks of other clients and of a `Store`, and ambient ones
+ * (`ambientFences.ts` of `@weft/domain`). The server checks those that are in the store that the call writes to.
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
+import {
+  addCopy,
+  ambientFencesOf,
+  type Fence,
+  Fences,
+  refuseAfterLockLoss,
+  stopAfterLockLoss,
+  stopIfLost,
+  withoutLocks
+} from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
-import { type FenceName, fencesHeader, hasNoSession, sessionHeader } from "../protocol/calls/sessionHeaders.ts"
+import {
+  type FenceName,
+  fencesHeader,
+  foreignFencesHeader,
+  hasNoSession,
+  sessionHeader
+} from "../protocol/calls/sessionHeaders.ts"
 import { type FenceLost, isFenceLost } from "../protocol/protocolError.ts"
 import type { Headers } from "./calls/connection.ts"
 import { type ClientSession, type Connection, UnderSession } from "./ClientSession.ts"
 
 /** A lock that a client holds. `name` identifies it in the header of each call under that lock. */
-export interface RemoteFence {
+export interface RemoteFence extends Fence {
   readonly session: ClientSession
   readonly name: FenceName
   readonly isHeld: () => boolean
-  readonly isReleased: () => boolean
-  /** Marks the lock as lost, and interrupts its holder. */
-  readonly markLost: () => void
 }
 
-const none: ReadonlyArray<RemoteFence> = []
-
-/** The remote locks under which the current fiber runs. Fibers that it forks inherit them. */
-export const RemoteFences = Context.Reference<ReadonlyArray<RemoteFence>>("@weft/server/RemoteFences", {
-  defaultValue: () => none
-})
+const isOwn = (fence: Fence, connection: Connection): fence is RemoteFence =>
+  (fence as Partial<RemoteFence>).session?.connection === connection
 
 /** Runs calls that must not depend on the caller's locks. */
 export const outsideRemoteLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.provideService(self, RemoteFences, none)
+  Effect.updateContext(self, withoutLocks<R>)
 
 const sessionOf = (fiber: Fiber.Fiber<unknown, unknown>, connection: Connection): ClientSession | undefined => {
   const session = fiber.getRef(UnderSession)
@@ -59,40 +70,62 @@ export const withSessionHeaders = <A>(
   fiber: Fiber.Fiber<unknown, unknown>,
   connection: Connection,
   headers: Headers,
-  send: (headers: Headers) => Effect.Effect<A, StoreError>
+  send: (headers: Headers) => Effect.Effect<A, StoreError>,
+  isWrite = false
 ): Effect.Effect<A, StoreError> => {
   const session = sessionOf(fiber, connection)
-  const all = fiber.getRef(RemoteFences)
-  const fences = all.length === 0 ? all : all.filter((fence) => fence.session.connection === connection)
-  if (session === undefined) return fenced(fences, headers, send)
-  const call = fenced(fences, { ...headers, [sessionHeader]: JSON.stringify(session.name) }, send)
+  const explicit = fiber.getRef(Fences)
+  const ambient = isWrite ? ambientFencesOf(fiber) : undefined
+  const all = session === undefined ? headers : { ...headers, [sessionHeader]: JSON.stringify(session.name) }
+  const call = explicit.length > 0 || ambient?.length ? fenced(connection, explicit, ambient, all, send) : send(all)
+  if (session === undefined) return call
   // If the session is not confirmed yet, this call may reach the server before the call that opens the session. In that
   // case, wait for the session and send it again.
   return session.isOpen ? call : Effect.catchIf(call, hasNoSession, () => Effect.andThen(session.opened, call))
 }
 
+/** Like `withSessionHeaders`, and also names the caller's foreign fences. */
+export const withWriteHeaders: typeof withSessionHeaders = (fiber, connection, headers, send) =>
+  withSessionHeaders(fiber, connection, headers, send, true)
+
+/** `ambient` is `undefined` for a read, which only the connection's own locks fence. */
 const fenced = <A>(
-  fences: ReadonlyArray<RemoteFence>,
+  connection: Connection,
+  explicit: ReadonlyArray<Fence>,
+  ambient: ReadonlyArray<Fence> | undefined,
   headers: Headers,
   send: (headers: Headers) => Effect.Effect<A, StoreError>
 ): Effect.Effect<A, StoreError> => {
-  if (fences.length === 0) return send(headers)
-  const gone = fences.find((fence) => !fence.isHeld())
-  if (gone !== undefined) return handleLostLock(gone)
-  const names = JSON.stringify(fences.map(({ name }) => name))
-  return Effect.catch(send({ ...headers, [fencesHeader]: names }), (error: StoreError | FenceLost) =>
-    isFenceLost(error) ? handleLostLock(fences[error.index]!) : Effect.fail(error)
-  )
-}
-
-const handleLostLock = (fence: RemoteFence): Effect.Effect<never> => {
-  if (fence.isReleased()) {
-    return Effect.die(
-      new Error(
-        "A call ran under a lock that was already released. Wait for fibers forked under a lock before it is released."
-      )
-    )
+  const own = explicit.filter((fence) => isOwn(fence, connection))
+  const gone = own.find((fence) => !fence.isHeld())
+  if (gone !== undefined) return stopAfterLockLoss(gone, "call")
+  const others = ambient === undefined ? [] : explicit.filter((fence) => !isOwn(fence, connection))
+  const foreign = [...others, ...(ambient ?? [])].filter(({ copies }) => copies?.has(connection) !== true)
+  const all = {
+    ...headers,
+    ...(own.length > 0 && { [fencesHeader]: JSON.stringify(own.map(({ name }) => name)) }),
+    ...(foreign.length > 0 && {
+      [foreignFencesHeader]: JSON.stringify(foreign.map(({ actionKey, location }) => ({ location, actionKey })))
+    })
   }
-  fence.markLost()
-  return Effect.interrupt
+  const afterLoss = (fence: Fence): Effect.Effect<A, StoreError> => {
+    const stop = () => (explicit.includes(fence) ? stopAfterLockLoss(fence, "call") : refuseAfterLockLoss(fence))
+    if (isOwn(fence, connection) || fence.isReleased() || fence.wasLost()) return stop()
+    return Effect.flatMap(fence.confirm, (isHeld) => {
+      if (!isHeld) return stop()
+      addCopy(fence, connection)
+      return fenced(connection, explicit, ambient, headers, send)
+    })
+  }
+  const call = () =>
+    Effect.catch(send(all), (error: StoreError | FenceLost) =>
+      isFenceLost(error) ? afterLoss([...own, ...foreign][error.index]!) : Effect.fail(error)
+    )
+  const doubtful = others.filter((fence) => fence.wasLost() || fence.mayBeLost())
+  return doubtful.length === 0
+    ? call()
+    : Effect.flatMap(
+        Effect.forEach(doubtful, (fence) => stopIfLost(fence, "call")),
+        call
+      )
 }

@@ -5,7 +5,7 @@ import { corrupt, unavailable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { encode as encodeKey } from "../../core/keys/KeyCodec.ts"
 import { permissionsMap } from "../../core/SystemKeys.ts"
-import { Fences } from "../../stm/fences/LockFences.ts"
+import { outsideLocks } from "../../stm/run/eventually.ts"
 import { type StoreKey, storeIn } from "../../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../../stm/context/onlyOutside.ts"
 import { outsideTransactions } from "../../stm/context/outsideTransactions.ts"
@@ -116,7 +116,7 @@ export const fillFrom = Effect.fnUntraced(function* <E, R>(
 
 /** Runs a whole restore. That ends all sessions, so its transactions must not check the locks that the caller may hold. */
 export const asRestore = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.provideService(Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)), Fences, [])
+  outsideLocks(Effect.andThen(onlyOutside("A restore"), outsideTransactions(self)))
 
 /**
  * Runs steps whose failure leaves a store closed. `state` is the part of the error message that says so, and how to

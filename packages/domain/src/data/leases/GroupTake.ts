@@ -26,7 +26,7 @@ import { isSameClock } from "../../backend/time/hostClock.ts"
 import { WaitList } from "../../core/WaitList.ts"
 import { isInEffectTx } from "../../stm/interop/effectTx.ts"
 import { eventually } from "../../stm/run/eventually.ts"
-import { fencesOf } from "../../stm/fences/LockFences.ts"
+import { isUnderLock } from "../../stm/fences/ambientFences.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
@@ -276,14 +276,15 @@ export class GroupTakes<A> {
  *   services for all.
  */
 export const shapeOf = (
-  { context }: Fiber.Fiber<any, any>,
+  fiber: Fiber.Fiber<any, any>,
   { hasCodecWaited, store }: Omit<Base, "waitsForCodec">
 ): StoreShape | undefined => {
+  const { context } = fiber
   const storeService: StoreShape = Context.getUnsafe(context, store)
   const { engine } = storeService
   if (engine.weftVersion !== weftVersion) return undefined
   if (engine.sync !== undefined || hasCodecWaited || engine.isClosed) return undefined
-  if (isInTransaction(context) || fencesOf(context, engine).length > 0) return undefined
+  if (isInTransaction(context) || isUnderLock(fiber)) return undefined
   if (Context.get(context, InWorkflow) !== undefined || engine.audit?.names(context) === true) return undefined
   if (isInEffectTx(context) || engine.backend.external?.refuseWrite(context) !== undefined) return undefined
   return isSameClock(Context.get(context, Clock.Clock), engine.clock) ? storeService : undefined

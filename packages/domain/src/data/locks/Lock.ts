@@ -5,6 +5,8 @@
  * This is multi-granularity locking (Gray, Lorie, Putzolu, Traiger 1976, "Granularity of Locks and Degrees of
  * Consistency in a Shared Data Base").
  */
+import type * as Effect from "effect/Effect"
+import { outsideLocks } from "../../stm/run/eventually.ts"
 import type { Store } from "../../stm/store/Store.ts"
 import type { Claims, Lock, Path, RequestOptions, Tree } from "./LockTree.ts"
 import * as StoreLock from "./StoreLock.ts"
@@ -57,3 +59,9 @@ export const write = (...paths: readonly [Path, ...Array<Path>]): Lock<Path, Sto
 /** Creates a lock on several paths of the default tree, shared or exclusive, which are all locked atomically. */
 export const request = (claims: Claims<Path>, options?: RequestOptions): Lock<Path, Store> =>
   tree.request(claims, options)
+
+/**
+ * Runs an effect that the caller's locks don't fence, so it can write after they are lost or released. Use it to record
+ * a failure, or for background work that starts under a lock and outlives it. Locks that it takes itself do fence it.
+ */
+export const unfenced: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R> = outsideLocks

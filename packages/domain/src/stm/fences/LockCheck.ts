@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import { concat } from "../../core/commits/Reads.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Participant, Work } from "../kernel/Participant.ts"
-import { type Fence, firstLost } from "./LockFences.ts"
+import { type Fence, firstLost, stopAfterLockLoss } from "./LockFences.ts"
 
 /** Joins each transaction that runs under locks of its store. */
 export class LockCheck implements Participant {
@@ -35,19 +35,6 @@ export class LockCheck implements Participant {
         run: (tx) => firstLost(tx, fences)
       })
     )
-    return Effect.flatMap(check, (lost) => (lost === undefined ? Effect.void : stopAfterLockLoss(lost)))
+    return Effect.flatMap(check, (lost) => (lost === undefined ? Effect.void : stopAfterLockLoss(lost, "transaction")))
   }
-}
-
-const stopAfterLockLoss = (lost: Fence): Effect.Effect<never> => {
-  if (lost.isReleased())
-    return Effect.die(
-      new Error(
-        "A transaction ran under a lock that was already released. Wait for fibers forked under a lock before it is released."
-      )
-    )
-  lost.markLost()
-  // `markLost` makes the guard interrupt the lock's holder. But that interruption reaches neither a finalizer nor a
-  // detached fiber, and this fiber may be either. So the fiber interrupts itself.
-  return Effect.interrupt
 }

@@ -1,22 +1,40 @@
 /**
  * Keeps the list of the locks under which a fiber runs, so that its transactions stop when one is lost. Each entry is a
- * *fence*. It names the lock's cleanup action, which exists as long as the lock is held. Every transaction under the
- * lock reads that cell before its body runs (`LockCheck.ts`). If the cell is gone, the transaction can't continue or
- * commit.
+ * *fence*. It names the lock's cleanup action, which exists as long as the lock is held. A transaction under the lock
+ * reads that cell. If the cell is gone, the transaction can't commit.
+ *
+ * - A transaction in the lock's own `Store` reads the cell before its body runs (`LockCheck.ts`).
+ * - Other transactions are checked only if they write (`WriteCheck.ts`): those of another `Store`, and those that are
+ *   under the lock without having it in their context (`ambientFences.ts`).
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import { sharedByCopies } from "../../backend/copies.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { TxView } from "../kernel/TxView.ts"
 
 /** A held lock, as the transactions under it check it. */
 export interface Fence {
-  readonly engine: Engine
+  /** `undefined` if a typed client has taken the lock. */
+  readonly engine: Engine | undefined
+  /** The name of the location of the lock's store. Empty if the store has none. */
+  readonly location: string
   readonly actionKey: Key
+  /** What is locked, in words. */
+  readonly subject: string
+  /** The engines and connections that have turned out to use a copy of the lock's store, which has its location. */
+  copies?: WeakSet<object>
   /** Whether the lock was released. Work that still runs under it is a bug of the program. */
   readonly isReleased: () => boolean
+  /** Whether the lock is known to have been lost before its release. */
+  readonly wasLost: () => boolean
+  /** Whether the lease has run out unnoticed, as after a pause of the process. */
+  readonly mayBeLost: () => boolean
+  /** Asks the lock's store whether the lock is still held. */
+  readonly confirm: Effect.Effect<boolean, StoreError>
   /** Marks the lock as lost, and interrupts its holder. */
   readonly markLost: () => void
 }
@@ -26,37 +44,19 @@ export const Fences = Context.Reference<ReadonlyArray<Fence>>("@weft/domain/Fenc
 
 const none: ReadonlyArray<Fence> = []
 
-/** Returns those of the current fiber's locks that are in one store, for a transaction in it. */
+export const fencesIn = Context.get(Fences)
+
+/** Returns those of the current fiber's locks that were taken through one `Store`, for a transaction in it. */
 export const fencesOf = (context: Context.Context<never>, engine: Engine): ReadonlyArray<Fence> => {
   const fences = fencesIn(context)
-  return fences.length === 0 ? none : ownFences(fences, context, engine)
+  return fences.length === 0 ? none : fences.filter((fence) => fence.engine === engine)
 }
 
-const fencesIn = Context.get(Fences)
+/** Whether a `Store` has the data of a lock's store. A copy of that store counts until `addCopy` is called. */
+export const sharesData = ({ copies, engine: own, location }: Fence, engine: Engine): boolean =>
+  own === engine || (location !== "" && location === engine.backend.location?.().name && copies?.has(engine) !== true)
 
-const ownFences = (fences: ReadonlyArray<Fence>, context: Context.Context<never>, engine: Engine) => {
-  for (const fence of fences) warnIfSameLocation(fence, context, engine)
-  return fences.filter((fence) => fence.engine === engine)
-}
-
-/** By location, because a program may build its Stores again for each request. */
-const warnedLocations = sharedByCopies("secondStoreWarnings", () => new Set<string>())
-
-/**
- * A lock can't fence a second Store on the same data. That Store's snapshot may be older than the grant, and a copy of a
- * database has the same location, but not the lock. In both cases, a held lock would look lost. So this only warns.
- */
-export const warnIfSameLocation = (fence: Fence, context: Context.Context<never>, engine: Engine): void => {
-  if (fence.engine === engine) return
-  const name = engine.backend.location?.().name
-  if (!name || name !== fence.engine.backend.location?.().name || warnedLocations.has(name)) return
-  warnedLocations.add(name)
-  Effect.runForkWith(context)(
-    Effect.logWarning(
-      "A transaction or a request for a lock runs under a lock that was taken through a second Store on the same database, or on a copy of it. That lock does not fence the transaction, so it can commit after the lock is lost. A request for the same lock waits for its own caller. Share one Layer of the store, or check the lock's token in the transaction"
-    )
-  )
-}
+export const addCopy = (fence: Fence, user: object): void => void (fence.copies ??= new WeakSet()).add(user)
 
 /**
  * Returns the first lock whose cleanup action is gone, if any. Adds the cells that it reads to the read set. This is
@@ -64,3 +64,28 @@ export const warnIfSameLocation = (fence: Fence, context: Context.Context<never>
  */
 export const firstLost = <F extends Pick<Fence, "actionKey">>(tx: TxView, fences: ReadonlyArray<F>): F | undefined =>
   fences.find(({ actionKey }) => tx.get(actionKey) === undefined)
+
+/** Ends a fiber that has a lock in its context, and has found it gone. */
+export const stopAfterLockLoss = (lost: Fence, what: "transaction" | "call"): Effect.Effect<never> => {
+  if (lost.isReleased())
+    return Effect.die(
+      new Error(
+        `A ${what} ran under a lock that was already released. Wait for fibers forked under a lock before it is released.`
+      )
+    )
+  lost.markLost()
+  // `markLost` makes the guard interrupt the lock's holder. But that interruption reaches neither a finalizer nor a
+  // detached fiber, and this fiber may be either. So the fiber interrupts itself.
+  return Effect.interrupt
+}
+
+/**
+ * Stops a write to a store that does not have the lock, if that is lost or may be. No transaction spans two stores, so
+ * the lock can still be lost between this check and the commit.
+ */
+export const stopIfLost = (fence: Fence, what: "transaction" | "call"): Effect.Effect<void, StoreError> =>
+  Effect.suspend(() => {
+    if (fence.wasLost()) return stopAfterLockLoss(fence, what)
+    if (fence.isReleased() || !fence.mayBeLost()) return Effect.void
+    return Effect.flatMap(fence.confirm, (isHeld) => (isHeld ? Effect.void : stopAfterLockLoss(fence, what)))
+  })

@@ -16,7 +16,7 @@ import type { PendingCommit } from "../commits/PendingCommit.ts"
 import type { Engine } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
 import { retryEachTransaction } from "../context/outageRetries.ts"
-import { Fences } from "../fences/LockFences.ts"
+import { withoutLocks } from "../fences/ambientFences.ts"
 
 /**
  * The kind of cleanup, which decides who waits for it:
@@ -162,14 +162,7 @@ const noOutcomeYet = unavailable("The store has not yet reported whether a commi
  * they must not fail when one of the caller's locks is lost.
  */
 export const outsideLocks = <A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
-  Effect.withFiber(({ context }) => withoutFences(self, context))
-
-/** Like `outsideLocks`, for a caller whose context is at hand. */
-export const withoutFences = <A, E, R>(
-  self: Effect.Effect<A, E, R>,
-  context: Context.Context<never>
-): Effect.Effect<A, E, R> =>
-  Context.get(context, Fences).length === 0 ? self : Effect.provideService(self, Fences, [])
+  Effect.updateContext(self, withoutLocks<R>)
 
 /**
  * Runs a transaction that releases something, such as a lock or a taken item. If the store doesn't respond, retries it
@@ -216,7 +209,7 @@ const undo = <Id>(
 ): Effect.Effect<void, never, Id> =>
   Effect.withFiber(({ context }) => {
     const shape = Context.getUnsafe(context, store)
-    const release = Effect.andThen(settleUnknown(shape.engine, undone), withoutFences(self, context))
+    const release = Effect.andThen(settleUnknown(shape.engine, undone), outsideLocks(self))
     return eventually(shape.engine, release, Context.make(store, shape), kind)
   })
 

@@ -14,9 +14,10 @@ import { requeueTaken } from "../../core/commits/TakenItems.ts"
 import { noteStoreUser } from "../interop/sharedWork.ts"
 import { isTraced, withRedactedSpan } from "../interop/spans.ts"
 import { CountedCall, countFailure, tallyOf } from "../reports/CountedCall.ts"
-import { eventually, hasTakenEffect } from "./eventually.ts"
+import { eventually, hasTakenEffect, outsideLocks } from "./eventually.ts"
 import { LockCheck } from "../fences/LockCheck.ts"
-import { Fences, fencesOf } from "../fences/LockFences.ts"
+import { fencesOf } from "../fences/LockFences.ts"
+import { writeCheckOf } from "../fences/WriteCheck.ts"
 import type { InterruptedCommit } from "../commits/commitAsync.ts"
 import { type Engine, engineIn } from "../engine/Engine.ts"
 import type { StoreKey } from "../engine/StoreKey.ts"
@@ -121,6 +122,8 @@ const addParticipants = (engine: Engine, transaction: RunningTransaction): void 
   if (tally !== undefined) transaction.join(new CountedCall(engine, transaction, tally, tally.begin()))
   const fences = fencesOf(context, engine)
   if (fences.length > 0) transaction.join(new LockCheck(fences))
+  const writeCheck = writeCheckOf(transaction.fiber, engine)
+  if (writeCheck !== undefined) transaction.join(writeCheck)
   if (engine.audit !== undefined) transaction.join(engine.audit.participantOf(context))
   if (options.participant !== undefined) transaction.join(options.participant)
 }
@@ -176,7 +179,7 @@ const requeueInterrupted = (engine: Engine, { pending, taken }: InterruptedCommi
     // The cast is right: the requeue needs nothing from the context.
     (fiber: AnyFiber) =>
       transactOn(body, engine, fiber, { label: "requeue", isOwn: true }) as Effect.Effect<unknown, StoreError>
-  ).pipe(Effect.provideService(Fences, []))
+  ).pipe(outsideLocks)
   // A transaction may have taken more items than a single commit can write back. Each half is then retried by itself.
   // Otherwise a failure of the second would repeat the first, whose items others may have taken by then.
   const half = Math.ceil(items.length / 2)

@@ -1,13 +1,13 @@
-/** Which effects a lock fences, and the guide's recipes for a lost lock. */
+/** Requests under the lock of a second Store, and the guide's recipe for a lost lock. */
 import { expect, it } from "@effect/vitest"
 import { Deferred, Effect, Layer, Logger, Schedule } from "effect"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../../src/data/sessions/Sessions.ts"
-import { Coordination, DCounter, Lock, Store, Tx } from "../../../src/index.ts"
+import { Coordination, DCounter, Lock, Store } from "../../../src/index.ts"
 import { endSession } from "../../../src/internal.ts"
 import { Sim } from "../../../testing/Sim.ts"
-import { openProcess, remote } from "../../support/FarStore.ts"
+import { openProcess } from "../../support/FarStore.ts"
 
 const paid = DCounter.make("paid")
 const lock = Lock.write("/bonus")
@@ -25,16 +25,6 @@ const warningsOf = Effect.fnUntraced(function* (
   yield* Effect.provide(Effect.andThen(once, once), [storeOn(locked), Logger.layer([logger])])
   return warnings
 })
-
-it.live("a transaction under the lock of a second Store with the same location commits, and warns once", () =>
-  Effect.gen(function* () {
-    for (const write of [paid.add(1), Tx.transact(paid.add(1))])
-      for (const backend of [MemoryBackend.make(), remote(MemoryBackend.make())]) {
-        expect(yield* warningsOf(write, backend, backend)).toEqual([expect.stringMatching(/a copy.*one Layer.*token/)])
-        expect(yield* Effect.provide(paid.get, storeOn(backend))).toBe(2)
-      }
-  })
-)
 
 const semaphore = Coordination.semaphore("pool", { permits: 1 }).take(1)
 
@@ -66,29 +56,6 @@ it.live("there is no warning for the lock's own Store, another location, or unkn
     expect(yield* warningsOf(paid.add(1), MemoryBackend.make(), MemoryBackend.make())).toEqual([])
     expect(yield* warningsOf(paid.add(1), nameless(), nameless())).toEqual([])
   })
-)
-
-it.live("a lost lock fences async code that runs with its context, but not with another", () =>
-  Effect.gen(function* () {
-    const backend = MemoryBackend.make()
-    const [holder, other] = [yield* openProcess(backend), yield* openProcess(backend)]
-    const runOutside = Effect.runPromiseWith(yield* holder.run(Effect.context<Store>()))
-    let run = runOutside
-    const work = Effect.gen(function* () {
-      run = Effect.runPromiseWith(yield* Effect.context<Store>())
-      const { id } = yield* Sessions.current(Store)
-      yield* Effect.promise(async () => {
-        await run(paid.add(1))
-        await Effect.runPromise(other.run(endSession(Store, id)))
-        await runOutside(paid.add(10))
-        await run(paid.add(100)).catch(() => {})
-      })
-    })
-    const error = yield* Effect.flip(holder.run(lock.withLock(Effect.uninterruptible(work))))
-    expect(error.message).toMatch(/^LockLost.*inherit its context.*runPromise/)
-    yield* Effect.promise(() => expect(run(paid.add(1000))).rejects.toThrow())
-    expect(yield* other.run(paid.get)).toBe(11)
-  }).pipe(Effect.provide(Logger.layer([])))
 )
 
 it.each([

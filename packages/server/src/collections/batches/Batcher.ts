@@ -21,7 +21,7 @@ import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as RpcClient from "effect/rpc/RpcClient"
 import * as Schema from "effect/Schema"
-import { Description, FastParser, JsonCodec } from "@weft/domain/internal"
+import { Description, FastParser, isUnderLock, JsonCodec, runSharedWith } from "@weft/domain/internal"
 import { HolderSessions, isTraced, tracedSpanOf } from "@weft/domain/internal/client"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Call } from "../Kind.ts"
@@ -32,7 +32,6 @@ import { structOf } from "../../protocol/calls/payloads.ts"
 import { misunderstanding } from "../../protocol/protocolError.ts"
 import { wire } from "../../protocol/Wire.ts"
 import { UnderSession } from "../../client/ClientSession.ts"
-import { RemoteFences } from "../../client/fences.ts"
 import { isInMutation } from "../../client/live/LiveQueries.ts"
 import { type Send, type Sender, unreadableResult } from "../../client/Remote.ts"
 import type { BatchPosition } from "../../client/calls/calls.ts"
@@ -134,7 +133,8 @@ const mayJoinBatch = (fiber: AnyFiber): boolean =>
   !isInMutation(fiber) &&
   fiber.getRef(CurrentSteps) === undefined &&
   fiber.getRef(UnderSession) === undefined &&
-  fiber.getRef(RemoteFences).length + fiber.getRef(HolderSessions).length === 0 &&
+  !isUnderLock(fiber) &&
+  fiber.getRef(HolderSessions).length === 0 &&
   Object.keys(fiber.getRef(RpcClient.CurrentHeaders)).length === 0
 
 /** `handle` is a collection, or its declaration. */
@@ -256,7 +256,7 @@ class Batcher {
     const payload = { tag: of.tag, calls }
     const position = this.positionOf(batch, payload)
     const sent = Effect.withFiber((fiber) => this.sender.send(of.tag, encodedPayload(payload), fiber, position))
-    batch.fiber = Effect.runForkWith(context)(withoutYields(sent))
+    batch.fiber = runSharedWith(context)(withoutYields(sent))
     batch.fiber.addObserver((exit) => {
       const texts = Exit.isSuccess(exit) ? (exit.value as ReadonlyArray<string>) : undefined
       if (texts !== undefined) of.noteOutcome(4 * texts.filter((text) => text === absent).length <= texts.length)

@@ -16,6 +16,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Iterable from "effect/Iterable"
+import { runSharedWith, withoutLocks } from "@weft/domain/internal"
 import {
   type Decision,
   fitIntoExchange,
@@ -207,7 +208,7 @@ export class Exchanger<A, B> {
     this.session = session
     this.caller = caller
     // These fibers need no scope. Each ends with the session or the connection, and then tells its callers why.
-    this.fork = Effect.runForkWith(untracedContext(remote.schemaContext))
+    this.fork = runSharedWith(withoutLocks(untracedContext(remote.schemaContext)))
   }
 
   // Callers ----------------------------------------------------------------------------------------------------------

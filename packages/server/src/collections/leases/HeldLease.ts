@@ -15,12 +15,11 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import * as RpcClient from "effect/rpc/RpcClient"
-import { isInTransaction } from "@weft/domain/internal"
+import { isInTransaction, isUnderLock } from "@weft/domain/internal"
 import { type Decision, isTraced, LeaseLost, Owner } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
 import type { ClientSession } from "../../client/ClientSession.ts"
-import { RemoteFences } from "../../client/fences.ts"
 import { retryEachTransaction } from "../../client/outageRetries.ts"
 import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote } from "../../client/Remote.ts"
@@ -41,7 +40,8 @@ export type EndWait = "grace" | "untilStop"
  * context: its locks, its headers, its span, or its transaction, in which the call must be refused.
  */
 export const mayShareCalls = (fiber: Fiber.Fiber<unknown, unknown>): boolean =>
-  fiber.getRef(RemoteFences).length + Object.keys(fiber.getRef(RpcClient.CurrentHeaders)).length === 0 &&
+  !isUnderLock(fiber) &&
+  Object.keys(fiber.getRef(RpcClient.CurrentHeaders)).length === 0 &&
   !isTraced(fiber) &&
   !isInTransaction(fiber.context)
 

@@ -8,7 +8,6 @@
  * whenever that release takes effect. But `status`, or a request with `ifFree`, could still see the lock as held. Such
  * calls first wait for the responses to pending releases (`afterReleases`).
  */
-import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
@@ -32,7 +31,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { typeId } from "@weft/domain/core/typeId"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { ClientSession } from "../../client/ClientSession.ts"
-import { outsideRemoteLocks, type RemoteFence, RemoteFences } from "../../client/fences.ts"
+import { outsideRemoteLocks, type RemoteFence } from "../../client/fences.ts"
 import { pinnedTo, type OwnConnection } from "../../client/ownConnection.ts"
 import { beginWait } from "../../client/outageRetries.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
@@ -213,11 +212,16 @@ export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements
   readonly session: ClientSession
   readonly name: FenceName
   readonly grant: G
+  readonly engine = undefined
+  readonly location: string
+  readonly actionKey: string
 
   constructor(queue: Queue, grant: G, requester: Requester) {
     super(queue.label)
     this.queue = queue
     this.grant = grant
+    this.location = grant.location
+    this.actionKey = grant.actionKey
     this.requester = requester
     this.session = requester.session
     this.name = { ...requester.session.name, kind: queue.kind, stamp: grant.stamp }
@@ -234,8 +238,12 @@ export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements
     return this.queue.nodes
   }
 
-  protected fence<R>(context: Context.Context<R>): Context.Context<R> {
-    return Context.add(context, RemoteFences, [...Context.get(context, RemoteFences), this])
+  mayBeLost(): boolean {
+    return this.session.mayBeOver()
+  }
+
+  get confirm(): Effect.Effect<boolean> {
+    return Effect.map(this.session.confirm, (isOpen) => isOpen && this.isHeld())
   }
 }
 

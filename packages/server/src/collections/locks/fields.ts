@@ -1,7 +1,7 @@
 /** The Schemas and options that the tables of lock trees and of coordination primitives share. */
 import * as Schema from "effect/Schema"
 import { LockError } from "@weft/domain/internal/client"
-import { Name, RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
+import { ForeignFence, Name, RequestStamp } from "../../protocol/calls/sessionHeaders.ts"
 
 export const RequestId = Schema.Struct({ series: Name, sequence: Schema.Int })
 
@@ -20,7 +20,7 @@ export const requestFields = {
 
 export type LockRequest = Schema.Struct.Type<typeof requestFields>
 
-export const Grant = Schema.Struct({ stamp: RequestStamp, token: Schema.Int })
+export const Grant = Schema.Struct({ stamp: RequestStamp, token: Schema.Int, ...ForeignFence.fields })
 export type Grant = typeof Grant.Type
 
 /** The options of a call that checks permissions by itself, because they depend on its payload. */

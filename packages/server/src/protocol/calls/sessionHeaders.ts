@@ -8,6 +8,7 @@ import { hasCode } from "@weft/domain/internal/errors"
 
 export const sessionHeader = "weft-session"
 export const fencesHeader = "weft-fences"
+export const foreignFencesHeader = "weft-foreign-fences"
 
 /** The name of a session, or of a series of requests. */
 export const Name = Schema.String.check(Schema.isPattern(/^[\w-]{1,64}$/))
@@ -22,11 +23,18 @@ export const RequestKind = Schema.Literals(["lock", "modes", "barrier"])
 const Session = Schema.Struct({ store: Schema.String, session: Name })
 const Fence = Schema.Struct({ ...Session.fields, kind: RequestKind, stamp: RequestStamp })
 
+/**
+ * A lock that was taken through another client or a `Store`, by the location of its store and the key of its cleanup
+ * action. Neither is a secret, so a client may send them to a server that turns out to have another store.
+ */
+export const ForeignFence = Schema.Struct({ location: Schema.String, actionKey: Schema.String })
+
 export type SessionName = typeof Session.Type
 export type FenceName = typeof Fence.Type
 
 export const SessionHeader = Schema.fromJsonString(Session)
 export const FencesHeader = Schema.fromJsonString(Schema.Array(Fence))
+export const ForeignFencesHeader = Schema.fromJsonString(Schema.Array(ForeignFence))
 
 /** `Store.key`, for a client that loads no engine. */
 export const defaultStoreKey = "@weft/Store/default"

@@ -10,7 +10,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { prefixEnd, successor } from "@weft/domain/core/keys/Key"
-import { encodeStringPrefix } from "@weft/domain/core/keys/KeyCodec"
+import { encodeStringPrefix, stampLength } from "@weft/domain/core/keys/KeyCodec"
 import { cleanupPrefix, existsKey, heldFor, prefixes } from "@weft/domain/core/sessions/SessionCells"
 import { Operation, type StoreKey } from "@weft/domain/unstable"
 import { ClientLocks, ClientSessions, type Fence, Fences } from "@weft/domain/internal"
@@ -104,6 +104,7 @@ export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => 
 
 const decodeSession = Schema.decodeOption(Header.SessionHeader)
 const decodeFences = Schema.decodeOption(Header.FencesHeader)
+const decodeForeignFences = Schema.decodeOption(Header.ForeignFencesHeader)
 
 const malformed = (header: string): Effect.Effect<never, StoreError> =>
   Effect.fail(
@@ -118,23 +119,43 @@ const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Con
   return Effect.map(currentCaller, ({ user }) => ClientSessions.contextOf(store, sessionId(user, name.session)))
 }
 
+/** Only the client knows the lease of its lock. It can also tell a lost lock from one in a copy of this store. */
+const ofClient = {
+  subject: "lock of a client",
+  isReleased: () => false,
+  wasLost: () => false,
+  mayBeLost: () => false,
+  confirm: Effect.succeed(false)
+}
+
+const isActionKey = (key: string): boolean =>
+  key.startsWith(prefixes.cleanup) && Schema.is(Header.RequestStamp)(key.slice(-stampLength))
+
 /**
- * Runs a call under the client's locks that the header `text` names. Each transaction of the call then checks that
- * these are still held, as it would for a lock of this process. Fails with `FenceLost` if one is not.
+ * Runs a call under the locks that its headers name. Each transaction of the call then checks that these are still
+ * held, as it would for a lock of this process. Fails with `FenceLost` if one is not. Its `index` counts the client's
+ * own locks first.
  */
-const underFences = <A, E, R>(stores: Stores, text: string, call: Effect.Effect<A, E, R>) =>
+const underFences = <A, E, R>(stores: Stores, headers: Headers, call: Effect.Effect<A, E, R>) =>
   Effect.withFiber((fiber): Effect.Effect<A, E | FenceLost | StoreError, R> => {
-    const names = Option.getOrUndefined(decodeFences(text))
+    const names = Option.getOrUndefined(decodeFences(headers[Header.fencesHeader] ?? "[]"))
     if (!names?.every(({ store }) => stores.has(store))) return malformed(Header.fencesHeader)
+    const foreign = Option.getOrUndefined(decodeForeignFences(headers[Header.foreignFencesHeader] ?? "[]"))
+    if (!foreign?.every(({ actionKey }) => isActionKey(actionKey))) return malformed(Header.foreignFencesHeader)
+    const own = names.map(({ kind, session, stamp, store }) => {
+      const { engine } = Context.getUnsafe(fiber.context, stores.get(store)!)
+      const actionKey = ClientLocks.actionKey(sessionId(callerOf(fiber).user, session), kind, stamp)
+      return { engine, actionKey, location: engine.backend.location?.().name ?? "" }
+    })
+    const outdated = own.findIndex(({ engine }, index) => ClientLocks.isOutdated(engine, names[index]!.stamp))
+    if (outdated >= 0) return Effect.fail(new FenceLost({ index: outdated }))
     let lost: number | undefined
-    const fences = names.map(({ kind, session, stamp, store }, index): Fence => ({
-      engine: Context.getUnsafe(fiber.context, stores.get(store)!).engine,
-      actionKey: ClientLocks.actionKey(sessionId(callerOf(fiber).user, session), kind, stamp),
-      isReleased: () => false,
+    const fences = [...own, ...foreign].map((lock, index): Fence => ({
+      engine: undefined,
+      ...lock,
+      ...ofClient,
       markLost: () => void (lost = index)
     }))
-    const outdated = fences.findIndex(({ engine }, index) => ClientLocks.isOutdated(engine, names[index]!.stamp))
-    if (outdated >= 0) return Effect.fail(new FenceLost({ index: outdated }))
     // A transaction that finds a lock lost calls `markLost`, and interrupts itself.
     return Effect.catchCause(
       Effect.provideService(call, Fences, fences),
@@ -151,8 +172,12 @@ export const underHeaders = <A, E, R>(
   headers: Headers,
   call: Effect.Effect<A, E, R>
 ): Effect.Effect<A, E | FenceLost | StoreError, R> => {
-  const { [Header.fencesHeader]: fences, [Header.sessionHeader]: session } = headers
-  const fenced = fences === undefined ? call : underFences(stores, fences, call)
+  const {
+    [Header.fencesHeader]: fences,
+    [Header.foreignFencesHeader]: foreign,
+    [Header.sessionHeader]: session
+  } = headers
+  const fenced = (fences ?? foreign) === undefined ? call : underFences(stores, headers, call)
   return session === undefined
     ? fenced
     : Effect.flatMap(sessionContext(stores, session), (context) => Effect.provideContext(fenced, context))

@@ -5,8 +5,13 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import type * as Scope from "effect/Scope"
 import { withoutPromise } from "../../../backend/input/promises.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
+import { type AmbientFence, fenceUntilClosed, makeAmbient, startedUnder } from "../../../stm/fences/ambientFences.ts"
+import { type Fence, Fences } from "../../../stm/fences/LockFences.ts"
 import { asOwnSide } from "../../../stm/interop/ownRaces.ts"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
 import { inTimeSlices } from "../../sessions/TimeSlices.ts"
@@ -14,13 +19,19 @@ import { addHolderSession } from "../../../stm/client/cutOff.ts"
 import { lockOutside, refuseInTransaction } from "../../../stm/context/onlyOutside.ts"
 import * as Lock from "../LockTree.ts"
 import type { Restore } from "./heldLocks.ts"
-import { lost, notHeld } from "./lockErrors.ts"
+import { lost, notHeld, subjectOf } from "./lockErrors.ts"
 
 /** `R` is what the release needs. */
-export abstract class Guard<R> {
+export abstract class Guard<R> implements Fence {
   /** Name of the lock in messages, such as `lock tree "desk"`. */
   readonly label: string
   abstract readonly session: Pick<SessionEnd, "isLost" | "whenLost">
+  abstract readonly engine: Fence["engine"]
+  abstract readonly location: string
+  abstract readonly actionKey: Key
+  abstract readonly confirm: Effect.Effect<boolean, StoreError>
+  /** Set if a scope holds the lock. */
+  private ofScope: AmbientFence | undefined = undefined
   protected released = false
   private isGone = false
   /** Callbacks of the work that runs under the lock, called when it is lost. */
@@ -38,15 +49,25 @@ export abstract class Guard<R> {
     return this.release
   }
 
-  /** Adds this lock to the locks that each transaction of a fiber checks when it commits. */
-  protected abstract fence<R2>(context: Context.Context<R2>): Context.Context<R2>
+  abstract mayBeLost(): boolean
 
   /** For a lock on paths, the keys of the paths that it holds. Error messages name them. */
   protected get heldNodes(): ReadonlyArray<Key> | undefined {
     return undefined
   }
 
+  get subject(): string {
+    return subjectOf(this.label, this.heldNodes)
+  }
+
+  /** Fences the current fiber until its scope closes, also outside of `guard`. */
+  fenceScope(): Effect.Effect<void, never, Scope.Scope> {
+    return fenceUntilClosed((this.ofScope = makeAmbient(this)))
+  }
+
   failAsLost(): Effect.Effect<never, Lock.LockError> {
+    // The program knows of the loss now, so what it writes outside of `guard` is its reaction to it.
+    if (this.ofScope !== undefined) this.ofScope.isOver = true
     return Effect.fail(lost(this.label, this.heldNodes))
   }
 
@@ -56,6 +77,11 @@ export abstract class Guard<R> {
 
   isHeld(): boolean {
     return !this.released && !this.isLost
+  }
+
+  wasLost(): boolean {
+    // After the release, the session may have closed for lack of use.
+    return this.released ? this.isGone : this.isLost
   }
 
   protected get isLost(): boolean {
@@ -94,21 +120,27 @@ export abstract class Guard<R> {
       if (refused !== undefined) return refused
       if (this.released) return Effect.fail(notHeld(this.label))
       let isInterrupted = false
+      const ambient = makeAmbient(this)
       const inside = Effect.withFiber((child) => {
-        child.addObserver(
-          this.whenLost(() => {
-            isInterrupted = true
-            child.interruptUnsafe()
-          })
-        )
+        const unsubscribe = this.whenLost(() => {
+          isInterrupted = this.isGone = true
+          child.interruptUnsafe()
+        })
+        child.addObserver((exit) => {
+          unsubscribe()
+          ambient.isOver = !Exit.hasInterrupts(exit)
+        })
         // The fiber ends with the work, so its context need not be restored.
-        const fenced = addHolderSession(this.fence(child.context), this.session)
+        const fenced = addHolderSession(
+          Context.add(child.context, Fences, [...child.getRef(Fences), this]),
+          this.session
+        )
         child.setContext(Context.add(fenced, Lock.Holding, [...child.getRef(Lock.Holding), this]))
         return inTimeSlices(withoutPromise("lock", self))
       })
       // `raceAllFirst` with a single effect only serves to run the work in a child fiber. Interrupting this fiber then
       // interrupts the child, and waits for it.
-      return Effect.matchCauseEffect(Effect.raceAllFirst([asOwnSide(inside)]), {
+      return Effect.matchCauseEffect(Effect.raceAllFirst(startedUnder(ambient, asOwnSide(inside))), {
         onSuccess: (value): Effect.Effect<A, E | Lock.LockError> =>
           isInterrupted ? this.failAsLost() : Effect.succeed(value),
         // A transaction of the work may find that the lock is gone before `whenLost` is called. It then ends with an

@@ -5,13 +5,13 @@
 import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import { locationOf } from "../../../backend/identity/identityCells.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import type { TicketsAhead } from "../../../core/locks/TicketsAhead.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
-import { beginEventually, releaseInBackground, withoutFences } from "../../../stm/run/eventually.ts"
-import { type Fence, Fences } from "../../../stm/fences/LockFences.ts"
+import { beginEventually, outsideLocks, releaseInBackground } from "../../../stm/run/eventually.ts"
 import type * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
@@ -52,7 +52,7 @@ export const hasNoRoundTrips = (engine: Engine): boolean =>
 const untilSent = ({ groupCommit }: Engine): Effect.Effect<void> =>
   groupCommit!.hasUnsent ? Effect.andThen(Effect.yieldNow, Effect.yieldNow) : Effect.yieldNow
 
-export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
+export abstract class HeldRequest<Id> extends Guard<Id> {
   readonly engine: Engine
   readonly store: StoreKey<Id>
   readonly session: Sessions.Session
@@ -81,8 +81,17 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
     return token !== undefined
   }
 
-  protected fence<R>(context: Context.Context<R>): Context.Context<R> {
-    return Context.add(context, Fences, [...Context.get(context, Fences), this])
+  get location(): string {
+    return locationOf(this.engine.backend).name
+  }
+
+  mayBeLost(): boolean {
+    return this.session.mayHaveExpired()
+  }
+
+  get confirm(): Effect.Effect<boolean, StoreError> {
+    const read = this.engine.backend.read({ keys: [this.actionKey], ranges: [] })
+    return Effect.map(read, ({ cells }) => cells[0] !== undefined && this.isHeld())
   }
 
   /**
@@ -181,7 +190,7 @@ export abstract class HeldRequest<Id> extends Guard<Id> implements Fence {
       const deletion = this.deletion as OperationEffect<void>
       const release = Effect.withFiber((fiber) => runAlone(deletion, engine, fiber, { onQueued }))
       const storeOnly = () => Context.make(store, Context.getUnsafe(context, store))
-      const work = { transaction: withoutFences(release, context), ofRetries: storeOnly, kind: "release" } as const
+      const work = { transaction: outsideLocks(release), ofRetries: storeOnly, kind: "release" } as const
       const wait = beginEventually(engine, work, context, queued)
       return Effect.flatMapEager(wait, () => untilSent(engine))
     })

@@ -33,8 +33,11 @@ export const heldLocksOf = ({ context, id }: Caller): ReadonlyArray<object> => {
   return [...guarded, ...own]
 }
 
+/** A lock of `LocalLock` fences nothing. */
+type Held = object & { readonly fenceScope?: () => Effect.Effect<void, never, Scope.Scope> }
+
 /** Takes a lock and holds it until the scope closes. */
-export const holdInScope = <H extends object, E, R, R2>(
+export const holdInScope = <H extends Held, E, R, R2>(
   take: (restore: Restore) => Effect.Effect<H, E, R>,
   release: (held: H) => Effect.Effect<void, never, R2>
 ): Effect.Effect<H, E, R | R2 | Scope.Scope> =>
@@ -53,6 +56,6 @@ export const holdInScope = <H extends object, E, R, R2>(
           all.delete(held)
           return release(held)
         }
-      )
+      ).pipe(Effect.tap((held) => held.fenceScope?.() ?? Effect.void))
     )
   })

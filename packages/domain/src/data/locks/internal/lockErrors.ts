@@ -26,10 +26,13 @@ const describePaths = (what: string, nodes: ReadonlyArray<Key>): string =>
   `${nodes.map(pathOf).join(", ")} in the ${what}`
 
 /** `what` is the name of the lock, such as `lock tree "desk"`. `nodes` are those that it held, if it is a tree lock. */
+export const subjectOf = (what: string, nodes: ReadonlyArray<Key> = []): string =>
+  nodes.length === 0 ? what : `lock on ${describePaths(what, nodes)}`
+
 export const lost = (what: string, nodes: ReadonlyArray<Key> = []): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${nodes.length === 0 ? what : `lock on ${describePaths(what, nodes)}`} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Effects that inherit its context have committed nothing since then through its Store or client. Other writes, such as those of runtime.runPromise, may have committed. Take it again`
+      message: `The ${subjectOf(what, nodes)} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Its work has committed nothing in the lock's store since then. Take it again`
     })
   })
 

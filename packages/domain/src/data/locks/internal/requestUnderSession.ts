@@ -8,6 +8,7 @@ import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import * as Predicate from "effect/Predicate"
+import { sharedByCopies } from "../../../backend/copies.ts"
 import { invalidInput } from "../../../backend/errors.ts"
 import { withOutageRetries } from "../../../backend/Outages.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
@@ -16,13 +17,13 @@ import type { Version } from "../../../core/commits/Version.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { stampBytes } from "../../../core/keys/KeyCodec.ts"
 import * as ClientRequests from "../../sessions/ClientRequests.ts"
-import { releaseInBackground, withoutFences } from "../../../stm/run/eventually.ts"
+import { outsideLocks, releaseInBackground } from "../../../stm/run/eventually.ts"
 import { OfClient } from "../../sessions/sessionContext.ts"
 import * as Sessions from "../../sessions/Sessions.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { type Fence, warnIfSameLocation } from "../../../stm/fences/LockFences.ts"
+import { type Fence, sharesData } from "../../../stm/fences/LockFences.ts"
 import { refuseInWorkflow } from "../../../stm/context/inWorkflow.ts"
 import { lockOutside, refuseInTransaction } from "../../../stm/context/onlyOutside.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
@@ -177,8 +178,22 @@ export const waitOptionsOf = ({ deadline, ifFree, restore }: AcquireOptions): Wa
   outagePolicy: ifFree === true || deadline !== undefined ? "bounded" : "always"
 })
 
-/** Whether a held lock is in a store, and not in this process or behind a typed client. */
-const isFence = (held: object): held is Fence => Predicate.hasProperty(held, "engine")
+/** Whether a held lock is in a store, and not only in this process. */
+const isFence = (held: object): held is Fence => Predicate.hasProperty(held, "actionKey")
+
+/** By location, because a program may build its Stores again for each request. */
+const warnedLocations = sharedByCopies("secondStoreWarnings", () => new Set<string>())
+
+/** The two Stores have different sessions, so neither can tell that a request waits for its own caller. */
+const warnOfSecondStore = (held: Fence, context: Context.Context<never>, engine: Engine): void => {
+  if (held.engine === engine || !sharesData(held, engine) || warnedLocations.has(held.location)) return
+  warnedLocations.add(held.location)
+  Effect.runForkWith(context)(
+    Effect.logWarning(
+      "A request for a lock runs under a lock that was taken through a second Store on the same database, or on a copy of it. A request for the same lock waits for its own caller. Share one Layer of the store"
+    )
+  )
+}
 
 /**
  * Runs `makeRequest` under the shared session. If it doesn't succeed, `cancelRequest` removes the request, in the
@@ -198,7 +213,7 @@ export const requestUnderSession = <A, E, Id>(
   const requestUnder = (session: Sessions.Session, fiber: Fiber.Fiber<unknown, unknown>) => {
     const { context } = fiber
     const { engine } = Context.getUnsafe(context, store)
-    for (const held of heldLocksOf(fiber)) if (isFence(held)) warnIfSameLocation(held, context, engine)
+    for (const held of heldLocksOf(fiber)) if (isFence(held)) warnOfSecondStore(held, context, engine)
     const client = Context.get(context, ClientRequests.Current)
     // Several servers make requests under a client's session, so a number of this engine would not be unique there.
     const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.uniqueName()
@@ -229,7 +244,7 @@ export const requestUnderSession = <A, E, Id>(
         Sessions.renew(store, session),
         requestUnderSession(store, label, waiting, makeRequest, cancelRequest)
       )
-    const steps = withoutFences(makeRequest(requester, fiber), context)
+    const steps = outsideLocks(makeRequest(requester, fiber))
     const limited: Effect.Effect<A | undefined, E | LockError, Id> =
       deadline?.limitCalls(
         Effect.onExitPrimitive(steps, (exit) => void (exitOfSteps = exit)),

@@ -58,6 +58,7 @@ import { releaseInBackground } from "../../../stm/run/eventually.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import { withTimeSlices } from "../../../data/sessions/TimeSlices.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
+import { inherited, runSharedWith } from "../../../stm/interop/asyncContext.ts"
 import { addHolderSession } from "../../../stm/client/cutOff.ts"
 import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { assume } from "../../../stm/reads/guesses.ts"
@@ -263,9 +264,11 @@ export class Dispatcher<A, B> {
     })
     this.delay = new TakeDelay(Context.get(context, Clock.Clock))
     const ofHandlers = withTimeSlices(Context.add(context, LendSlot, this.lent.lend))
-    this.fork = Effect.runForkWith(context)
+    // A producer in this process may be the caller that starts a handler, which must not inherit the producer's locks.
+    const locks = inherited()
+    this.fork = runSharedWith(context, locks)
     this.forkUnder = memoize((session: Sessions.Session): Fork =>
-      Effect.runForkWith(addHolderSession(ofHandlers, session))
+      runSharedWith(addHolderSession(ofHandlers, session), locks)
     )
     this.queue = queue
     this.concurrency = concurrency

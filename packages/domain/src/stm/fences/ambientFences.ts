@@ -1,0 +1,132 @@
+/**
+ * Finds the locks under which a fiber runs although they are not in its context. These are its *ambient* fences:
+ *
+ * - `scoped` can't change the context of its caller. The lock fences the fiber that has taken it, and all work that this
+ *   fiber starts afterwards, until the scope closes. It stops earlier once a `guard` has reported its loss, so that the
+ *   program can react. If the fiber has ended, as the side of a race does, the lock fences the fibers of its scope.
+ * - Async code under `withLock` or `guard` may call `runPromise`, which starts with another context. The lock fences
+ *   such calls until the work has ended by itself. After an interruption it fences them for good, because Effect can't
+ *   stop a promise.
+ *
+ * Both follow the work by Node's async context (`interop/asyncContext.ts`). Clients of a server use this too, so it
+ * imports nothing of the engine.
+ */
+import * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import * as Scope from "effect/Scope"
+import { sharedByCopies } from "../../backend/copies.ts"
+import { invalidInput } from "../../backend/errors.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { inherited, setInherited } from "../interop/asyncContext.ts"
+import { type Fence, Fences, fencesIn } from "./LockFences.ts"
+
+type AnyFiber = Fiber.Fiber<unknown, unknown>
+
+/** One use of a lock: a scope that holds it, or a run of its guard. */
+export interface AmbientFence {
+  readonly fence: Fence
+  /** Orders all ambient fences by their age. */
+  readonly number: number
+  isOver: boolean
+}
+
+const state = /* @__PURE__ */ sharedByCopies("ambientFences", () => ({
+  lastNumber: 0,
+  /** The locks that each scope holds, with the fiber that took them. */
+  byScope: new WeakMap<Scope.Scope, Map<AmbientFence, AnyFiber>>(),
+  /** The number of these locks. While there is none, no transaction looks for its scope. */
+  scopedCount: 0
+}))
+
+/** The ambient fences up to this number don't apply to the current fiber. */
+const LastIgnored = Context.Reference<number>("@weft/domain/LastIgnoredFence", { defaultValue: () => 0 })
+
+const none: ReadonlyArray<Fence> = []
+
+// The cast is right, because only this file adds to the list.
+const inheritedFences = inherited as () => ReadonlyArray<AmbientFence>
+
+const mayHaveAny = (): boolean => state.scopedCount > 0 || inherited().length > 0
+
+export const makeAmbient = (fence: Fence): AmbientFence => ({ fence, number: ++state.lastNumber, isOver: false })
+
+const enter = (ambient: AmbientFence): void =>
+  setInherited([...inheritedFences().filter(({ isOver }) => !isOver), ambient])
+
+/**
+ * Yields `work` under a fence, for a race. A race starts each side as soon as its iterator has yielded it, so only the
+ * fiber of `work` inherits the fence.
+ */
+export function* startedUnder<A>(ambient: AmbientFence, work: A): Iterable<A> {
+  const before = inherited()
+  enter(ambient)
+  try {
+    yield work
+  } finally {
+    setInherited(before)
+  }
+}
+
+/** Fences the current fiber until its scope closes. Call this in an uninterruptible region. */
+export const fenceUntilClosed = (ambient: AmbientFence): Effect.Effect<void, never, Scope.Scope> =>
+  // Without the yield, the code that has started this fiber would be fenced, too.
+  Effect.andThen(
+    Effect.yieldNow,
+    Effect.withFiber((fiber) => {
+      const scope = Context.getUnsafe(fiber.context, Scope.Scope)
+      const locks = state.byScope.get(scope) ?? new Map()
+      state.byScope.set(scope, locks.set(ambient, fiber))
+      state.scopedCount++
+      enter(ambient)
+      const end = () => {
+        ambient.isOver = true
+        locks.delete(ambient)
+        state.scopedCount--
+      }
+      return Scope.addFinalizer(scope, Effect.sync(end))
+    })
+  )
+
+const ofScope = (fiber: AnyFiber): ReadonlyArray<AmbientFence> => {
+  const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
+  const locks = scope && state.byScope.get(scope)
+  if (locks === undefined) return []
+  return [...locks].flatMap(([ambient, taker]) => (taker === fiber || taker.pollUnsafe() ? [ambient] : []))
+}
+
+const isHeld = (fence: Fence): boolean => !fence.isReleased() && !fence.wasLost()
+
+/** Returns the ambient fences of the running fiber, except for the locks that are in its context. */
+export const ambientFencesOf = (fiber: AnyFiber): ReadonlyArray<Fence> => {
+  if (!mayHaveAny()) return none
+  const [explicit, lastIgnored] = [fencesIn(fiber.context), fiber.getRef(LastIgnored)]
+  const found = new Set<Fence>()
+  for (const { fence, isOver, number } of [...inheritedFences(), ...ofScope(fiber)])
+    if (!isOver && number > lastIgnored && !explicit.includes(fence)) found.add(fence)
+  const all = [...explicit, ...found]
+  // A program that has lost a lock may take it again.
+  const isReplaced = ({ location, subject }: Fence) =>
+    all.some((other) => isHeld(other) && other.location === location && other.subject === subject)
+  return [...found].filter((fence) => isHeld(fence) || !isReplaced(fence))
+}
+
+/** Whether the running fiber is under any lock. Its transactions must then be its own, and take the general path. */
+export const isUnderLock = (fiber: AnyFiber): boolean =>
+  fencesIn(fiber.context).length > 0 || ambientFencesOf(fiber).length > 0
+
+/** Returns a context in which the locks of the running fiber don't apply. Locks that are taken in it do. */
+export const withoutLocks = <R>(context: Context.Context<R>): Context.Context<R> =>
+  fencesIn(context).length === 0 && !mayHaveAny()
+    ? context
+    : Context.add(Context.add(context, Fences, none), LastIgnored, state.lastNumber)
+
+/** Fails a write under an ambient fence that is gone. No guard is around it that would report an interruption. */
+export const refuseAfterLockLoss = (fence: Fence): Effect.Effect<never, StoreError> => {
+  if (!fence.isReleased()) fence.markLost()
+  return Effect.fail(
+    invalidInput(
+      `This write belongs to work under the ${fence.subject}, which ${fence.wasLost() ? "was lost" : "was released when that work was interrupted"}. Another process may hold it now, so nothing was written. Take the lock again. If the write needs no lock, wrap it in Lock.unfenced`
+    )
+  )
+}

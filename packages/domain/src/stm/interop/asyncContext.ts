@@ -1,0 +1,48 @@
+/**
+ * Passes a list from a fiber to all work that it starts, even through promises and `runPromise`, which lose Effect's
+ * context. `fences/ambientFences.ts` keeps locks in it.
+ *
+ * The list is in Node's `AsyncLocalStorage`, which Effect restores whenever it resumes a fiber. The storage is made at
+ * the first use, because before Node 24 it slows down all promises. A browser has none, so its list stays empty.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import type * as Fiber from "effect/Fiber"
+import { sharedByCopies } from "../../backend/copies.ts"
+
+export type Inherited = ReadonlyArray<object>
+
+interface Storage {
+  getStore(): Inherited | undefined
+  enterWith(list: Inherited): void
+  run<A, B>(list: Inherited, f: (argument: A) => B, argument: A): B
+}
+
+const state = /* @__PURE__ */ sharedByCopies("asyncContext", () => ({
+  storage: undefined as Storage | undefined,
+  nothing: [] as Inherited
+}))
+
+const makeStorage = (): Storage | undefined => {
+  const hooks = globalThis.process?.getBuiltinModule?.("node:async_hooks")
+  return hooks && new hooks.AsyncLocalStorage<Inherited>()
+}
+
+/** Returns the list of the code that is running. */
+export const inherited = (): Inherited => state.storage?.getStore() ?? state.nothing
+
+/**
+ * Replaces the list of the running code, and of all that it starts. A fiber that has not yielded yet shares the list
+ * with the code that has started it.
+ */
+export const setInherited = (list: Inherited): void => (state.storage ??= makeStorage())?.enterWith(list)
+
+/**
+ * Like `Effect.runForkWith`, for a fiber that serves many callers. It gets `list`, and not the list of whichever caller
+ * happens to start it.
+ */
+export const runSharedWith = <R>(context: Context.Context<R>, list = state.nothing) => {
+  const run = Effect.runForkWith(context)
+  return <A, E>(effect: Effect.Effect<A, E, R>): Fiber.Fiber<A, E> =>
+    inherited() === list ? run(effect) : state.storage!.run(list, run<A, E>, effect)
+}

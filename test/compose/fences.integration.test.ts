@@ -1,0 +1,267 @@
+/**
+ * No write of a lock's work commits after the lock is lost, by whichever way it reaches the lock's store. Correct
+ * programs are not refused.
+ */
+import { describe, expect, it } from "@effect/vitest"
+import { Clock, Context, Deferred, Effect, type Exit, Fiber, Layer, Logger, Option, Schema, type Scope } from "effect"
+import { SocketServer } from "effect/socket"
+import { Coordination, DCounter, DJobs, Lock, Store, Tx } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
+import { endSession, Fences } from "@weft/domain/internal"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { prefixes } from "@weft/domain/core/sessions/SessionCells"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { decodePart } from "@weft/domain/core/keys/KeyDecode"
+import { Client, Collections } from "@weft/server"
+import * as StoreServer from "@weft/server/StoreServer"
+import { remote as far } from "../../packages/domain/test/support/FarStore.ts"
+import { longQueueTime } from "../../packages/server/test/support/longQueueTime.ts"
+
+type Work<A = unknown> = Effect.Effect<A, unknown>
+type Service = Backend["Service"]
+
+const paid = DCounter.make("paid")
+const api = { paid, locks: Lock.make("default"), coordination: Coordination.make() }
+const remote = Collections.remote(api)
+
+/** One way to use a store: a `Store` of its own, or a typed client. */
+interface Way {
+  readonly add: (amount: number) => Work
+  readonly get: Work<number>
+  readonly lock: Pick<Lock.AnyLock, "withLock" | "scoped">
+  readonly semaphore: (work: Work) => Work
+  readonly election: (work: Work) => Work
+}
+
+const wayOf = (handles: typeof api | typeof remote, context: Context.Context<never>): Way => {
+  // Both kinds of handles have these methods, and differ only in the service that `context` has.
+  const { coordination, locks, paid } = handles as typeof api
+  const run = Effect.provideContext(context as Context.Context<Store>)
+  const lock = locks.write("/bonus")
+  return {
+    add: (amount) => run(paid.add(amount)),
+    get: run(paid.get),
+    lock: { withLock: (work) => run(lock.withLock(work)), scoped: run(lock.scoped) } as Way["lock"],
+    semaphore: (work) => run(coordination.semaphore("pool", { permits: 1 }).take().withLock(work)),
+    election: (work) => run(coordination.election("leader").lead(() => work))
+  }
+}
+
+const openStore = (backend: Service) => Layer.build(Layer.fresh(Store.layer(Layer.succeed(Backend, backend))))
+
+const ways = {
+  "a Store in memory": (backend: Service) => Effect.map(openStore(backend), (store) => wayOf(api, store)),
+  "a far Store": (backend: Service) => Effect.map(openStore(far(backend)), (store) => wayOf(api, store)),
+  "a client": Effect.fnUntraced(function* (backend: Service) {
+    const server = Layer.build(StoreServer.layerWith(api, { port: 0, ...longQueueTime }))
+    const served = yield* Effect.provideContext(server, yield* openStore(backend))
+    const { address } = Context.get(served, SocketServer.SocketServer)
+    return wayOf(remote, yield* Layer.build(Client.layer(api, `weft://${address}`)))
+  })
+}
+type WayName = keyof typeof ways
+const wayNames = Object.keys(ways) as ReadonlyArray<WayName>
+
+/** Returns a store, and an effect that ends all its sessions without their holders' knowledge. */
+const makeData = Effect.gen(function* () {
+  const backend = MemoryBackend.make()
+  const admin = Effect.provideContext(yield* openStore(backend))
+  const sessions = backend.read({ keys: [], ranges: [{ start: prefixes.exists, end: prefixEnd(prefixes.exists) }] })
+  const end = ({ key }: { key: string }) => endSession(Store, decodePart(key, prefixes.exists.length).part as string)
+  const lose = Lock.unfenced(admin(Effect.flatMap(sessions, ({ ranges }) => Effect.forEach(ranges[0]!, end))))
+  return { backend, lose, total: Lock.unfenced(admin(paid.get)) }
+})
+
+const test = (name: string, body: () => Effect.gen.Return<void, unknown, Scope.Scope>) =>
+  it.live(name, () => Effect.provide(Effect.gen(body), Logger.layer([])))
+
+const errorOf = (work: Effect.Effect<unknown, unknown, Scope.Scope>) => Effect.map(Effect.exit(work), String)
+const inAsyncCode = (work: Work): Work =>
+  Effect.tryPromise({ try: async () => Effect.runPromise(await Promise.resolve(work)), catch: (error) => error })
+const refusal = /lock on \/bonus.*was lost.*nothing was written.*Lock.unfenced/
+
+describe.each(wayNames.flatMap((holder) => wayNames.map((writer) => [holder, writer] as const)))(
+  "with the lock of %s, and %s beside it",
+  (holderName, writerName) => {
+    for (const kind of ["lock", "semaphore", "election"] as const)
+      test(`a write on the same data commits while the ${kind} is held, and not after its loss`, function* () {
+        const { backend, lose, total } = yield* makeData
+        const [holder, writer] = [yield* ways[holderName](backend), yield* ways[writerName](backend)]
+        // The writer's snapshot is older than the lock.
+        yield* writer.add(1)
+        // A process that pauses notices the loss only after its next writes. `uninterruptible` has that effect.
+        const paused = Effect.uninterruptible(Effect.all([writer.add(1), lose, writer.add(100)]))
+        expect(yield* errorOf(kind === "lock" ? holder.lock.withLock(paused) : holder[kind](paused))).toContain(
+          "LockLost"
+        )
+        expect(yield* total).toBe(2)
+      })
+
+    test("writes to another store, and to a copy of the lock's, commit while it is held", function* () {
+      const { backend } = yield* makeData
+      const holder = yield* ways[holderName](backend)
+      for (const other of [MemoryBackend.make(), { ...MemoryBackend.make(), location: backend.location }]) {
+        const writer = yield* ways[writerName](other)
+        const twice = Effect.all([writer.add(1), writer.add(1)])
+        yield* holder.lock.withLock(Effect.andThen(twice, inAsyncCode(twice)))
+        yield* Effect.scoped(Effect.andThen(holder.lock.scoped, twice))
+        expect(yield* writer.get).toBe(6)
+      }
+    })
+
+    test("a write to another store stops once the loss is known, unless it is unfenced", function* () {
+      const { backend, lose } = yield* makeData
+      const [holder, writer] = [yield* ways[holderName](backend), yield* ways[writerName](MemoryBackend.make())]
+      const finalizer = Effect.all([writer.get, Lock.unfenced(writer.add(1)), writer.add(100)])
+      const work = Effect.ensuring(Effect.andThen(lose, holder.add(1)), Effect.ignore(finalizer))
+      expect(yield* errorOf(holder.lock.withLock(work))).toContain("LockLost")
+      expect(yield* writer.get).toBe(1)
+    })
+
+    test("scoped fences the writes outside its guard", function* () {
+      const { backend, lose, total } = yield* makeData
+      const [holder, writer] = [yield* ways[holderName](backend), yield* ways[writerName](backend)]
+      expect(
+        yield* errorOf(Effect.scoped(Effect.all([holder.lock.scoped, writer.add(1), lose, writer.add(100)])))
+      ).toMatch(refusal)
+      expect(yield* total).toBe(1)
+    })
+  }
+)
+
+describe.each(wayNames)("with the lock of %s", (name) => {
+  const setUp = Effect.flatMap(makeData, (data) => Effect.map(ways[name](data.backend), (way) => ({ ...data, ...way })))
+
+  const places: Record<string, (write: Work) => Effect.Effect<unknown, unknown, Scope.Scope>> = {
+    "its own fiber": (write) => write,
+    "an inner scope": Effect.scoped,
+    "a race": Effect.timeout("1 minute"),
+    "a fiber of its scope": (write) => Effect.flatMap(Effect.forkScoped(write), Fiber.join),
+    "async code": inAsyncCode
+  }
+  for (const [place, run] of Object.entries(places))
+    test(`scoped fences a write in ${place}, until the scope closes`, function* () {
+      const { add, get, lock, lose, total } = yield* setUp
+      yield* Effect.scoped(
+        Effect.gen(function* () {
+          yield* Effect.all([lock.scoped, run(add(1)), lose, run(get)])
+          expect(yield* errorOf(run(add(100)))).toMatch(refusal)
+          expect(yield* errorOf(run(add(100)))).toMatch(refusal)
+        })
+      )
+      yield* run(add(1))
+      expect(yield* total).toBe(2)
+    })
+
+  test("scoped fences the fiber that continues after a race has taken the lock", function* () {
+    const { add, lock, lose } = yield* setUp
+    expect(yield* errorOf(Effect.all([Effect.timeout(lock.scoped, "1 minute"), lose, add(1)]))).toMatch(refusal)
+  })
+
+  test("scoped fences neither an older fiber of its scope, nor the code that has started its fiber", function* () {
+    const { add, lock, lose, total } = yield* setUp
+    // With the session open, a store in memory grants the lock without a yield.
+    yield* lock.withLock(Effect.void)
+    const isLost = yield* Deferred.make<void>()
+    const older = yield* Effect.forkScoped(Effect.andThen(Deferred.await(isLost), add(1)))
+    const holder = Effect.all([lock.scoped, lose, Deferred.succeed(isLost, undefined), Effect.never])
+    yield* Effect.forkScoped(holder, { startImmediately: true })
+    yield* Effect.all([Fiber.join(older), add(1)])
+    expect(yield* total).toBe(2)
+  })
+
+  test("a program may write in the scope once guard has reported the loss", function* () {
+    const { add, lock, lose, total } = yield* setUp
+    const { guard } = yield* lock.scoped
+    yield* Effect.catch(guard(Effect.andThen(lose, add(100))), () => add(1))
+    expect(yield* total).toBe(1)
+  })
+
+  test("a program may take a lost lock again in the same scope", function* () {
+    const { add, lock, lose, total } = yield* setUp
+    yield* Effect.all([lock.scoped, lose, Effect.flip(add(100)), lock.withLock(add(1)), lock.scoped, add(1)])
+    expect(yield* total).toBe(2)
+  })
+
+  test("a lock that is taken inside unfenced fences, and the outer one does not", function* () {
+    const { add, lock, lose, semaphore, total } = yield* setUp
+    yield* Effect.all([lock.scoped, lose, Lock.unfenced(semaphore(add(1)))])
+    expect(yield* errorOf(Lock.unfenced(Effect.all([lock.scoped, lose, add(100)])))).toMatch(refusal)
+    expect(yield* total).toBe(1)
+  })
+
+  test("runPromise is fenced, but not that of a caller beside the lock", function* () {
+    const { add, lock, lose, total } = yield* setUp
+    const work = Effect.all([inAsyncCode(add(1)), lose, inAsyncCode(add(100))])
+    const locked = Effect.runPromiseExit(lock.withLock(Effect.uninterruptible(work)))
+    expect(String(yield* Effect.promise(() => locked))).toContain("LockLost")
+    yield* inAsyncCode(add(1))
+    expect(yield* total).toBe(2)
+  })
+
+  test("async code that outlives the work is fenced if the work was interrupted, and not if it has ended", function* () {
+    const { add, lock, total } = yield* setUp
+    const [begun, released] = [yield* Deferred.make<void>(), Promise.withResolvers<void>()]
+    const late: Array<Promise<Exit.Exit<unknown, unknown>>> = []
+    const start = Effect.sync(() => late.push(released.promise.then(() => Effect.runPromiseExit(add(1)))))
+    yield* lock.withLock(start)
+    const stuck = lock.withLock(Effect.all([start, Deferred.succeed(begun, undefined), Effect.never]))
+    yield* Effect.raceFirst(stuck, Deferred.await(begun))
+    // A release over a network is not awaited.
+    yield* lock.withLock(Effect.void)
+    released.resolve()
+    const [ended, interrupted] = yield* Effect.promise(() => Promise.all(late))
+    expect(ended!._tag).toBe("Success")
+    expect(String(interrupted)).toMatch(/was released when that work was interrupted/)
+    expect(yield* total).toBe(1)
+  })
+})
+
+test("the commit checks the lock of a second Store, too", function* () {
+  const { backend, lose, total } = yield* makeData
+  const holder = yield* ways["a Store in memory"](backend)
+  let beforeCommit: Work = Effect.void
+  const slow = far(backend)
+  const second = yield* openStore({
+    ...slow,
+    commit: (requests) => Effect.andThen(Effect.orDie(beforeCommit), slow.commit(requests))
+  })
+  const write = Effect.provideContext(Tx.transact(paid.add(1)), second)
+  yield* write
+  beforeCommit = lose
+  expect(yield* errorOf(holder.lock.withLock(Effect.uninterruptible(write)))).toContain("LockLost")
+  expect(yield* total).toBe(1)
+})
+
+test("after a pause beyond the lease, a write to another store first asks the lock's store", function* () {
+  const { backend, lose } = yield* makeData
+  const real = yield* Clock.Clock
+  let pausedMillis = 0
+  const clock: Clock.Clock = Object.assign(Object.create(real), {
+    monotonicTimeNanosUnsafe: () => real.monotonicTimeNanosUnsafe() + BigInt(pausedMillis) * 1_000_000n
+  })
+  const pause = Effect.sync(() => (pausedMillis += 60_000))
+  const [holder, writer] = [yield* ways["a far Store"](backend), yield* ways["a Store in memory"](MemoryBackend.make())]
+  const isDoubtful = Effect.map(Fences, (fences) => expect(fences[0]!.mayBeLost()).toBe(true))
+  const work = Effect.uninterruptible(Effect.all([pause, isDoubtful, writer.add(1), lose, pause, writer.add(100)]))
+  expect(yield* errorOf(Effect.provideService(holder.lock.withLock(work), Clock.Clock, clock))).toContain("LockLost")
+  expect(yield* writer.get).toBe(1)
+})
+
+test("a worker's handlers are not fenced by the lock under which their jobs were added", function* () {
+  const { backend, total } = yield* makeData
+  const jobs = DJobs.make("jobs", { value: Schema.Int, keepCompleted: "1 hour" })
+  const inStore = Effect.provideContext(yield* openStore(far(backend)))
+  const [added, mayRun] = [yield* Deferred.make<string>(), yield* Deferred.make<void>()]
+  const handler = (amount: number) =>
+    Effect.andThen(amount > 0 ? Deferred.await(mayRun) : Effect.void, paid.add(amount))
+  yield* Effect.forkScoped(inStore(jobs.worker(handler)))
+  yield* inStore(Effect.flatMap(jobs.add(0), (id) => jobs.awaitResult(id)))
+  const producer = Lock.write("/a").withLock(
+    Effect.andThen(Deferred.complete(added, Effect.orDie(inStore(jobs.add(1)))), Effect.never)
+  )
+  const id = yield* Effect.raceFirst(inStore(producer), Deferred.await(added))
+  yield* Deferred.succeed(mayRun, undefined)
+  yield* inStore(jobs.awaitResult(id))
+  expect([yield* total, Option.getOrThrow(yield* inStore(jobs.get(id))).failure]).toEqual([1, undefined])
+})
