@@ -43,6 +43,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+          # test/releases takes the released code from the history.
+          fetch-depth: 0
       # The checks ask git for the files, and the clone belongs to another user than root.
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: .ci/run ${{ env.FLAG }} ${{ matrix.step }}

@@ -4,7 +4,7 @@
  */
 import { execFileSync } from "node:child_process"
 import * as fs from "node:fs"
-import { join } from "node:path"
+import { join, resolve } from "node:path"
 import { gunzipSync } from "node:zlib"
 import { Effect, Layer, References, type Scope, Stream } from "effect"
 import { Archive, Backup, Store } from "@weft/domain"
@@ -135,20 +135,14 @@ export const recordings = {
   ceph
 } satisfies Record<string, Recording>
 
-/** The version of Weft in this repository. */
-export const version: string = JSON.parse(
-  fs.readFileSync(join(import.meta.dirname, "../../package.json"), "utf8")
-).version
+/** The folders of recordings. Each but `0.1.0` has the name of the released commit that wrote it. */
+export const releases = fs
+  .readdirSync(import.meta.dirname, { withFileTypes: true })
+  .filter((entry) => entry.isDirectory())
+  .map(({ name }) => name)
 
-export const pathOf = (release: string, name: string): string => join(import.meta.dirname, release, `${name}.gz`)
-
-/** This version, and each earlier one that has recordings. */
-export const releases = [
-  ...new Set([version, ...fs.globSync("*.*.*/", { cwd: import.meta.dirname }).filter((name) => /^\d/.test(name))])
-]
-
-/** Rejects unless this version can read a recording of a release, and write to its store. */
-export const checkRecording = (release: string, name: string): Promise<void> => {
+/** Rejects unless this version can read a recording in a folder, and write to its store. */
+export const checkRecording = (folder: string, name: string): Promise<void> => {
   const { open } = new Map(Object.entries<Recording>(recordings)).get(name)!
   const check = Effect.gen(function* () {
     yield* checkCollections
@@ -156,7 +150,7 @@ export const checkRecording = (release: string, name: string): Promise<void> => 
     // The calls of a worker have no fixed order, so the recorded client runs none.
     if (name !== "export" && name !== "client") yield* checkWorkflow
   })
-  return open(gunzipSync(fs.readFileSync(pathOf(release, name)))).pipe(
+  return open(gunzipSync(fs.readFileSync(resolve(import.meta.dirname, folder, `${name}.gz`)))).pipe(
     Effect.flatMap((backend) => Effect.provide(check, Store.layer(backend))),
     Effect.scoped,
     Effect.provideService(References.MinimumLogLevel, "Error"),
