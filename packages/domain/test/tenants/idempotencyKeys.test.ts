@@ -119,14 +119,14 @@ describe.each(Object.entries(kinds))("the key of %s", (_, { add, run }) => {
     }))
 })
 
-test("a job keeps its key through a retry, a replacement and an export", (stores, Orgs) =>
+test("a job keeps its key through a retry, a replacement by the same value and an export", (stores, Orgs) =>
   Effect.gen(function* () {
     yield* Effect.forEach(["a", "b"], Orgs.create)
     const first = yield* stores.directly("a")(jobKey)
     const lines = yield* stores.directly("a")(
       Effect.andThen(fees.add("", { id: "1", delay: "1 day" }), Stream.runCollect(Archive.export([fees])))
     )
-    const replace = fees.add("new", { id: "1", onDuplicate: "replace" })
+    const replace = fees.add("", { id: "1", onDuplicate: "replace" })
     yield* stores.directly("b")(
       Effect.all([Stream.runDrain(Archive.import([fees], Stream.fromIterable(lines))), replace, fees.retry("1")])
     )

@@ -201,10 +201,12 @@ const checkSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metada
     })
   const runMillis = usualRun(past.of("queue", queue.name, metadata.name)) ?? 0
   if (skipped === 0 || !isLate(nowMillis - last, waitMillis + runMillis)) return undefined
-  const job = activeJobOfSchedule(facts, id)
+  // After an outage, the times were missed before the job started.
+  const active = activeJobOfSchedule(facts, id)
+  const job = active && isLate(nowMillis - active.metadata.started!, runMillis) ? active : undefined
   const detail = job
     ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.metadata.started!)} in ${yield* processOf(facts, job)}. If it is stuck, cancel it and give the schedule a timeout`
-    : "Its last job had not finished, or no worker ran within `startWithin`"
+    : "Its last job had not finished, or no worker ran in time"
   return overdue(`has skipped ${plural(skipped, "time")}`, {
     level: job ? "error" : "warning",
     list: job && "active",

@@ -66,7 +66,7 @@ export interface JobMetadata {
   readonly logged?: number | undefined
   /** When the job was last retried. By this, `retryAll` knows the jobs that it has retried already. */
   readonly retried?: number | undefined
-  /** The idempotency prefix that the store had when the job was added (`idempotencyPrefix.ts`). */
+  /** What the job's idempotency key begins with: the prefix of its store, and the mark of its value (`keyPrefix.ts`). */
   readonly prefix?: string | undefined
   /** The ids of the span that added the job (`traces.ts`). */
   readonly trace?: string | undefined

@@ -178,8 +178,9 @@ type NoRun = { readonly attempts?: never }
 export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
   /**
    * The key by which another system, such as a payment provider, can recognize a repeated call. It is the same in each
-   * attempt, and for a job that is added again under its id, even with another value. Unlike `id`, it differs between
-   * queues, tenants and partitions. It is ASCII, and contains the queue's name and the id.
+   * attempt. A new value under the same id gets a new key, but a plain `id` that is added again after its job was
+   * deleted counts as a repetition. Unlike `id`, the key differs between queues, tenants and partitions. It is ASCII,
+   * and contains the queue's name and the id.
    */
   readonly idempotencyKey: string
   /** As `Job.name`. */
@@ -377,10 +378,10 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
   /**
    * Sets a *schedule*, which adds a job at each time of a `Cron` or an interval. Each time gives one job, however many
    * workers there are. By default a time is skipped while the previous job is not done. Times that were missed because
-   * no worker ran become one job.
+   * no worker ran become one job. Each time without a job is logged, and counted in `skipped`.
    *
-   * This replaces an earlier schedule with this id. `remove` ends the schedule. Give a `Cron` a time zone. Otherwise
-   * the worker's local time zone applies.
+   * This replaces an earlier schedule with this id. `remove` ends the schedule. A `Cron` without a time zone keeps that
+   * of the process, or the server, that has first stored the schedule.
    *
    * - Errors: `InvalidInput` for an invalid value, interval or option, or if the id belongs to a job that is not done.
    * - Conflicts: changes of the job or schedule with this id.

@@ -54,6 +54,9 @@ export interface JobSchedule<out A> {
   readonly nextMillis: number
   /** The id of its last job, which may be gone. */
   readonly lastJob: string | undefined
-  /** How many times it has skipped since then, because that job was not done, or `startWithin` was over. */
+  /**
+   * How many of its times since then have got no job: no worker ran, that job was not done, or `startWithin` was over.
+   * Of one outage, a `Cron` counts at most 1,000.
+   */
   readonly skipped: number
 }

@@ -2,12 +2,20 @@
  * Adds the jobs of schedules, for `JobStates.ts`. A schedule is stored as a delayed job that is due at the schedule's
  * next time.
  */
+import * as Effect from "effect/Effect"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import { isDone, type JobCells } from "../JobCells.ts"
 import type { Given, StoredJob } from "../JobKeys.ts"
 import type { JobMetadata } from "../JobValue.ts"
 import { scheduledMetadata } from "../newJob.ts"
-import { scheduledId, timeAfter, unlessEnded } from "../times/StoredSchedule.ts"
+import {
+  maxCountedTimes,
+  scheduledId,
+  timeAfter,
+  timesBetween,
+  unlessEnded,
+  withZoneAt
+} from "../times/StoredSchedule.ts"
 import * as Flows from "./flows.ts"
 
 /** What this needs of `JobStates`. */
@@ -32,23 +40,38 @@ const maxLateMillis = 60_000
  */
 export const runSchedule = (tx: TxView, cells: States, job: StoredJob): boolean => {
   const { ready } = job.metadata
-  const before = job.metadata.schedule!
+  const { stored: before, timed } = withZoneAt(job.metadata.schedule!, ready)
   const oldest = tx.nowMillis() - (before.startWithin ?? Number.POSITIVE_INFINITY)
   const hasEndedLast = endExpiredLast(tx, cells, job)
   const mustWait = ready >= oldest && isBusy(tx, cells, job)
   const failing = mustWait ? giveLastAttempt(tx, cells, lastOf(job)!) : undefined
   const isSkipped = ready < oldest || (mustWait && failing === undefined)
   if (!isSkipped) addScheduled(tx, cells, job, ready, failing)
-  const schedule = isSkipped
-    ? { ...before, skipped: (before.skipped ?? 0) + 1 }
-    : { ...before, last: ready, skipped: undefined }
-  const caughtUp = Math.max(ready, tx.nowMillis() - (schedule.overlap === "skip" ? 0 : maxLateMillis))
+  const caughtUp = Math.max(ready, tx.nowMillis() - (before.overlap === "skip" ? 0 : maxLateMillis))
   // If this time was too long ago, a later one that was missed may still be within its deadline.
   const after = ready < oldest ? Math.ceil(oldest) - 1 : caughtUp
-  const next = unlessEnded(schedule, timeAfter(schedule, after))
+  const passed = timesBetween(timed, ready, after)
+  const missed = passed + (isSkipped ? 1 : 0)
+  const schedule = isSkipped
+    ? { ...before, skipped: (before.skipped ?? 0) + missed }
+    : { ...before, last: ready, skipped: missed || undefined }
+  if (missed > 0) {
+    const isCut = typeof timed.times !== "number" && passed === maxCountedTimes
+    const count = `${isCut ? "at least " : ""}${missed} ${missed === 1 ? "time" : "times"}`
+    const why = isSkipped && mustWait ? "its last job is not done" : "no worker was there in time"
+    warnOfMissed(tx, cells.name, job.id, count, isSkipped ? ready : timeAfter(timed, ready)!, why)
+  }
+  const next = unlessEnded(timed, timeAfter(timed, after))
   if (next === undefined) cells.delete(tx, job)
   else cells.move(tx, job, { ...job.metadata, ready: next, schedule })
   return hasEndedLast || failing !== undefined
+}
+
+/** The schedule's next job resets `skipped`, so only the log keeps the loss. */
+const warnOfMissed = (tx: TxView, queue: string, id: string, count: string, first: number, why: string): void => {
+  const message = `Job queue ${JSON.stringify(queue)}: schedule ${JSON.stringify(id)} has missed ${count} from ${new Date(first).toISOString()} on, because ${why}. A missed time gets no job`
+  const effect = Effect.annotateLogs(Effect.logWarning(message), { queue, schedule: id })
+  tx.onCommit({ effect, allowsRequeue: true })
 }
 
 /**

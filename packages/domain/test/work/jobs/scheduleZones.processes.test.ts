@@ -1,0 +1,9 @@
+/** A schedule on hosts that differ in their time zone. The zone belongs to a process, so the hosts run in their own. */
+import { execFileSync } from "node:child_process"
+import { expect, it } from "vitest"
+
+it.each(["repeat", "declareSchedules"])("a Cron of %s without a zone keeps that of its first host", (how) => {
+  const output = execFileSync(process.execPath, [`${import.meta.dirname}/zonesWorker.ts`, how], { encoding: "utf8" })
+  // 10:00 in Tokyo is 1:00 in UTC.
+  expect(JSON.parse(output)).toEqual({ first: 1, since: [0, 24, 48, 72], listsZone: false })
+})
