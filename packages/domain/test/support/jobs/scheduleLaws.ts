@@ -48,7 +48,8 @@ export const scheduleLaws: ReadonlyArray<Law> = [
       assert.deepEqual(yield* timesRun(jobs), [1_000])
       yield* goTo(jobs, 8_500)
       assert.deepEqual(yield* timesRun(jobs), [5_000])
-      assert.deepEqual(yield* only(jobs), { ...(yield* only(jobs)), nextMillis: 9_000, skipped: 0 })
+      // The count began again with that job. No worker was there for the three times since.
+      assert.deepEqual(yield* only(jobs), { ...(yield* only(jobs)), nextMillis: 9_000, skipped: 3 })
     })
   },
   {
