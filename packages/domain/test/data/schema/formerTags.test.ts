@@ -88,6 +88,18 @@ it.for<[string, AnyCodec, unknown, unknown, unknown]>([
   expect(Schema.encodeSync(JsonCodec.stored(schema))(value)).toEqual(current)
 })
 
+it("reads a union of records that had no tag", () => {
+  const [A, B, C] = ["a", "b", "c"].map((value) => Struct({ value: Schema.Literal(value) }))
+  const schema = Union([A!, checked(Schema.StructWithRest(B!, [Labels]), C!)])
+  expect(read(schema, { value: "b", ...a })).toEqual({ value: "b", ...a })
+})
+
+it("a union with former tags takes no value of a neighbour inside a container", () => {
+  const codec = JsonCodec.of(Schema.Option(Union([checked(Labels, Text, Big), Schema.Array(Schema.Date)])))
+  const value = Option.some([new Date(0)])
+  expect(Schema.encodeSync(codec)(value)).toEqual({ _tag: "Some", value: ["1970-01-01T00:00:00.000Z"] })
+})
+
 it("can write the former JSON", () => {
   const write = Schema.encodeSync(JsonCodec.former(Schema.Tuple([OrStruct, OrStruct, Labels, Schema.Headers])))
   expect(write([a, { n: 1 }, key, Headers.fromInput(key)])).toEqual([
