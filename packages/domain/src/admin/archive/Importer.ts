@@ -26,7 +26,7 @@ import { engineIn } from "../../stm/engine/Engine.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
 import { ExportedSchemas } from "./ExportedSchemas.ts"
-import { FirstLine, type Heading, type PreparedCollection } from "./exportFormat.ts"
+import { FirstLine, type Heading, type PreparedCollection, whyTooNew } from "./exportFormat.ts"
 import type { Line } from "./Layout.ts"
 import { type CheckedLine, LineReader, messageOf } from "./LineReader.ts"
 
@@ -168,6 +168,8 @@ export class Importer {
   /** Checks the first line, and the collections that it names. Nothing is changed before. */
   private readFirstLine(json: Line): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
+      const newer = whyTooNew(json)
+      if (newer !== undefined) return yield* this.fail(newer)
       const { collections } = yield* Effect.mapError(decodeFirstLine(json), ({ message }) =>
         this.error(`is not the first line of an export: ${message}`)
       )

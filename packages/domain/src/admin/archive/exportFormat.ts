@@ -76,6 +76,12 @@ export type Heading = typeof Heading.Type
 
 export const FirstLine = Schema.Struct({ weft: Schema.Literal(format), collections: Schema.Array(Heading) })
 
+/** Says so if a first line is that of a later format. */
+export const whyTooNew = ({ weft }: Line): string | undefined =>
+  typeof weft === "number" && weft > format
+    ? `says that the export has format ${weft}, and this version of Weft reads format ${format}. Use a newer Weft`
+    : undefined
+
 export const firstLine = (collections: ReadonlyArray<Heading>): string => JSON.stringify({ weft: format, collections })
 
 /** The last line. Without it the file is incomplete. */
