@@ -1,11 +1,10 @@
 /** Runs the application (`app/`) in a process of a release, and calls its commands. */
 import { execFile, fork } from "node:child_process"
 import { once } from "node:events"
-import * as fs from "node:fs"
 import { join } from "node:path"
 import { promisify } from "node:util"
 import type { Commands, Reply } from "./app/appWorker.ts"
-import { type Release, under } from "./Release.ts"
+import { commandOf, type Release, under } from "./Release.ts"
 
 export interface AppProcess {
   /** Rejects with the command's error and the process's output. */
@@ -46,7 +45,5 @@ export const processesUntil =
 
 /** Runs the command `weft` of a release. */
 export const weft = async (release: Release, args: ReadonlyArray<string>, variables: Record<string, string>) => {
-  const server = join(release.folder(), "packages/server")
-  const { bin } = JSON.parse(fs.readFileSync(join(server, "package.json"), "utf8"))
-  await promisify(execFile)(process.execPath, [join(server, bin.weft), ...args], under(release, variables))
+  await promisify(execFile)(process.execPath, [commandOf(release), ...args], under(release, variables))
 }

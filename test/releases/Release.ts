@@ -61,3 +61,9 @@ export const under = (release: Release, variables: Readonly<Record<string, strin
     WEFT_RELEASE_FOLDER: release.folder()
   }
 })
+
+/** Returns the script of a release's command `weft`. */
+export const commandOf = (release: Release): string => {
+  const server = join(release.folder(), "packages/server")
+  return join(server, JSON.parse(fs.readFileSync(join(server, "package.json"), "utf8")).bin.weft)
+}

@@ -4,7 +4,7 @@ import { describeUnless } from "../../packages/backends/test/services/describeUn
 import type { Access } from "./app/access.ts"
 import type { AppProcess } from "./AppProcess.ts"
 import { misunderstandings } from "./messages.ts"
-import { current, latest, oldest, withoutHistory } from "./Release.ts"
+import { current, latest, oldest, releases, withoutHistory } from "./Release.ts"
 import { direct, siteOf } from "./scenarios.ts"
 
 const compare = async (client: AppProcess, server: AppProcess) =>
@@ -14,6 +14,12 @@ describeUnless(withoutHistory(), "clients and servers of two releases", () => {
   it("a new server and a client of the latest release understand each message", async (test) => {
     const { start } = siteOf(test)
     expect(await compare(start(latest), start(current))).toEqual([])
+  })
+
+  it("the comparison of messages finds the field that 8045a955e has begun to require", async (test) => {
+    const { start } = siteOf(test)
+    const found = await compare(start(oldest), start(releases[1]!))
+    expect(found).toContainEqual(expect.stringContaining("notices.done request.millis"))
   })
 
   it(`a new server serves a subscriber of ${oldest.name}`, async (test) => {
@@ -32,20 +38,27 @@ describeUnless(withoutHistory(), "clients and servers of two releases", () => {
       const { prefix, start } = siteOf(test)
       const [server, client, store] = [start(release), start(current), direct(`${prefix}main`)]
       const url = await server.call("grantAndServe", store)
-      for (const by of ["RemoteStore", "typed client"] as const) {
-        const access = { by, url }
-        await server.call("write", store, "crowd", by)
-        const refusal = await client.call("connect", access)
-        if (refusal === undefined) {
-          if (by === "typed client") expect(await compare(client, server)).toEqual([])
+      const [user, typed] = [{ by: "RemoteStore", url } as const, { by: "typed client", url } as const]
+      const refusals = [await client.call("connect", user), await client.call("connect", typed)]
+      if (refusals.every((refusal) => refusal === undefined)) {
+        const batches: Array<string> = []
+        for (const [access, selection] of [
+          [user, "of a user"],
+          [typed, "of a typed client"]
+        ] as const) {
+          batches.push(access.by)
+          await server.call("write", store, selection, access.by)
           // Each call has a connection of its own, so they compete as processes do.
-          await Promise.all(Array.from({ length: 4 }, () => client.call("finish", access, "crowd", [by])))
-        } else {
-          expect(refusal).toMatch(/Denied.*Upgrade Weft on the server/)
-          await expect(client.call("finish", access, "crowd", [by])).rejects.toThrow("Upgrade Weft on the server")
-          await server.call("inspect", store, "crowd", by)
-          await server.call("finish", store, "crowd", [by])
+          await Promise.all(Array.from({ length: 4 }, () => client.call("finish", access, selection, batches)))
         }
+        expect(await compare(client, server)).toEqual([])
+      } else {
+        for (const refusal of refusals) expect(refusal).toMatch(/Denied.*Upgrade Weft on the server/)
+        await server.call("write", store, "crowd", "first")
+        for (const access of [user, typed])
+          await expect(client.call("finish", access, "crowd", ["first"])).rejects.toThrow("Upgrade Weft on the server")
+        await server.call("inspect", store, "crowd", "first")
+        await server.call("finish", store, "crowd", ["first"])
       }
     })
   }

@@ -1,12 +1,19 @@
-/** Describes each RPC of this release as data, which a test compares with that of another release. */
+/**
+ * Describes each RPC of this release as data, which a test compares with that of another release. Leased work and
+ * batches travel as plain JSON inside their calls, so only the tests that run workers check their fields.
+ */
+import { globSync } from "node:fs"
+import { join } from "node:path"
+import { fileURLToPath, pathToFileURL } from "node:url"
 import type * as Rpc from "effect/rpc/Rpc"
 import * as RpcSchema from "effect/rpc/RpcSchema"
 import * as Schema from "effect/Schema"
-import { JsonCodec } from "@weft/domain/internal"
 // By its path, so that all releases describe their Schemas alike.
 import * as Shape from "../../../packages/domain/src/core/values/Shape.ts"
+import type * as Batches from "../../../packages/server/src/collections/batches/batches.ts"
 import type * as Plans from "../../../packages/server/src/collections/plan.ts"
 import type * as Payloads from "../../../packages/server/src/protocol/calls/payloads.ts"
+import type * as Errors from "../../../packages/server/src/protocol/protocolError.ts"
 import type * as RawRpcs from "../../../packages/server/src/protocol/rawRpcs.ts"
 import { api } from "./api.ts"
 
@@ -18,29 +25,36 @@ export interface CallShapes {
   readonly error: Shape.Shape
 }
 
-/** Loads a module of this release's server that its package does not export. */
-const load = <Module>(path: string): Promise<Module> => import(new URL(path, import.meta.resolve("@weft/server")).href)
+const sources = fileURLToPath(new URL(".", import.meta.resolve("@weft/server")))
 
-const shapesOf = (rpc: Rpc.AnyWithProps, payload: Schema.Top, isBinary: boolean): CallShapes => {
-  const { error, success } = RpcSchema.isStreamSchema(rpc.successSchema)
-    ? rpc.successSchema
-    : { success: rpc.successSchema, error: rpc.errorSchema }
-  const shapeOf = (schema: Schema.Top) => Shape.of(Schema.toEncoded(schema))
-  return { isBinary, request: shapeOf(payload), response: shapeOf(success), error: shapeOf(error) }
+/** Loads a module of this release's server that its package does not export. Its folder may differ between releases. */
+const load = <Module>(name: string): Promise<Module> =>
+  import(pathToFileURL(join(sources, globSync(`**/${name}`, { cwd: sources })[0]!)).href)
+
+/** The encoded side is what travels. */
+const shapesOf = (isBinary: boolean, ...schemas: ReadonlyArray<Schema.Constraint>): CallShapes => {
+  const [request, response, error] = schemas.map((schema) => Shape.of(Schema.toEncoded(schema)))
+  return { isBinary, request: request!, response: response!, error: error! }
 }
 
+const shapesOfRpc = ({ errorSchema, payloadSchema, successSchema }: Rpc.AnyWithProps): CallShapes =>
+  RpcSchema.isStreamSchema(successSchema)
+    ? shapesOf(true, payloadSchema, successSchema.success, successSchema.error)
+    : shapesOf(true, payloadSchema, successSchema, errorSchema)
+
 export const messageShapes = async (): Promise<Record<string, CallShapes>> => {
-  const { planOf } = await load<typeof Plans>("./collections/plan.ts")
-  const { structOf } = await load<typeof Payloads>("./protocol/calls/payloads.ts")
-  const { rawRpcs } = await load<typeof RawRpcs>("./protocol/rawRpcs.ts")
-  const { group, served } = planOf(api)
-  // The Schema of a typed call hides its fields, so they come from the table.
-  const typed = served.flatMap(([member, { table }]) =>
-    Object.entries(table).map(([name, { payload }]) => {
-      const rpc = group.requests.get(`${member}.${name}`)!
-      return [rpc._tag, shapesOf(rpc, JsonCodec.unambiguous(structOf(payload)), false)]
-    })
+  const { planOf } = await load<typeof Plans>("collections/**/plan.ts")
+  const { structOf } = await load<typeof Payloads>("payloads.ts")
+  const { failuresOf } = await load<typeof Errors>("protocolError.ts")
+  const { rawRpcs } = await load<typeof RawRpcs>("rawRpcs.ts")
+  const { withBatchRpc } = await load<typeof Batches>("batches.ts")
+  const raw = Array.from(withBatchRpc(rawRpcs).requests, ([tag, rpc]) => [tag, shapesOfRpc(rpc)])
+  // The RPC of a typed call only says that it is JSON, so its Schemas come from the table.
+  const typed = planOf(api).served.flatMap(([member, { table }]) =>
+    Object.entries(table).map(([name, { error, payload, success }]) => [
+      `${member}.${name}`,
+      shapesOf(false, structOf(payload), success, failuresOf(error))
+    ])
   )
-  const raw = Array.from(rawRpcs.requests, ([tag, rpc]) => [tag, shapesOf(rpc, rpc.payloadSchema, true)])
   return Object.fromEntries([...raw, ...typed])
 }

@@ -1,5 +1,4 @@
-/** The wire format of calls and change events: each can be encoded, and the binary form does not change unnoticed. */
-import { createHash } from "node:crypto"
+/** Each call and change event can be encoded. `test/releases` compares their forms with those of the latest release. */
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
@@ -7,17 +6,11 @@ import * as RpcSchema from "effect/rpc/RpcSchema"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
 import type { Followed } from "@weft/domain/Changes"
-import * as Shape from "@weft/domain/core/values/Shape"
-import * as DCounter from "@weft/domain/DCounter"
 import type * as DRef from "@weft/domain/DRef"
-import { JsonCodec } from "@weft/domain/internal"
 import { storeError } from "@weft/domain/internal/errors"
 import * as CollectionSuite from "@weft/domain/test/CollectionSuite"
 import { Undecodable } from "@weft/domain/StoreError"
 import * as Collections from "../../src/Collections.ts"
-import { structOf } from "../../src/protocol/calls/payloads.ts"
-import { planOf } from "../../src/collections/plan.ts"
-import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import { followedOf } from "../../src/protocol/Wire.ts"
 
 const json = Schema.toCodecJson(followedOf<string, number>(Schema.String, Schema.Int))
@@ -56,32 +49,3 @@ it("each call of each collection has a binary form", () => {
     }
   }
 })
-
-/**
- * Clients and servers of two versions may meet. A changed line in the snapshot `binaryForms.txt` means that one side
- * may refuse the other's messages. The calls of the raw store may even be misread: in binary, a field that became
- * `optional` instead of `optionalKey`, or nullable, reads as absent. New fields that may be absent are safe. If the
- * change is safe, record the lines again with `vitest -u`. Otherwise raise `protocol`, or give the call a new
- * name.
- */
-it("calls keep their binary form", async () => {
-  const kinds = new Map(CollectionSuite.subjects.map(({ make, name }) => [name.split(" ")[0]!, make]))
-  kinds.set("DCounter.byKey", () => DCounter.byKey("it", { key: Schema.String }))
-  const plans = new Map(Array.from(kinds, ([kind, make]) => [kind, planOf({ it: make() })]))
-  const groups = [["Store", StoreRpcs] as const, ...Array.from(plans, ([kind, { group }]) => [kind, group] as const)]
-  const lines = groups.flatMap(([kind, group]) =>
-    Array.from(callsOf(group), (rpc) => {
-      const { success } = schemasOf(rpc)
-      // The Schema of a write hides its fields, so they come from the table.
-      const fields = plans.get(kind)?.members[0]![1].table[rpc._tag.slice("it.".length)]!.payload
-      const payload = fields === undefined ? rpc.payloadSchema : JsonCodec.unambiguous(structOf(fields))
-      const [sent, received] = [payload, success].map((schema) =>
-        hashOf(Shape.of(kind === "Store" ? Schema.toEncoded(schema) : Schema.toType(schema)))
-      )
-      return `${kind} ${rpc._tag.split(".")[1]}: sent ${sent}, received ${received}\n`
-    })
-  )
-  await expect(lines.join("")).toMatchFileSnapshot("binaryForms.txt")
-})
-
-const hashOf = (shape: Shape.Shape) => createHash("sha256").update(JSON.stringify(shape)).digest("hex").slice(0, 8)
