@@ -64,6 +64,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/programs/regressions.test.ts",
   "packages/domain/test/work/workflows/progress.test.ts",
   "packages/domain/test/work/workflows/removal.test.ts",
+  "packages/domain/test/work/workflows/renames.test.ts",
   "packages/domain/test/work/workflows/resumeAndInterrupt.test.ts",
   "packages/domain/test/work/workflows/scheduling/permits.test.ts",
   "packages/domain/test/work/workflows/sleepingSteps.test.ts",

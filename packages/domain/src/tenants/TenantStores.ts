@@ -14,6 +14,7 @@ import { StoreError } from "../backend/StoreError.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import { onlyOutside } from "../stm/context/onlyOutside.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
+import { noteTenant } from "../stm/store/tenantOf.ts"
 import type { SharingOptions } from "../work/jobs/worker/runWorker.ts"
 import { type Directory, type Identity, isRemoved, noSuchTenant } from "./Directory.ts"
 import * as marker from "./marker.ts"
@@ -144,6 +145,7 @@ export class TenantStores<E, R, D> {
       const layer = Store.layer(Layer.succeedContext(built), { ...this.options.store, ...given })
       const storeScope = yield* Scope.fork(scope)
       const store = Context.get(yield* Layer.buildWithScope(layer, storeScope), Store)
+      noteTenant(store, this.directory.id, name)
       const closeWith = (error: StoreError) =>
         Effect.suspend(() => {
           store.engine.refuseWith(error)

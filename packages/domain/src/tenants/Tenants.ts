@@ -27,8 +27,9 @@ import { checkOptions } from "../backend/input/knownOptions.ts"
 import { defaultOptions } from "../stm/client/StoreClient.ts"
 import type { StoreKey } from "../stm/engine/StoreKey.ts"
 import type { LayerOption } from "../stm/store/buildOnStore.ts"
-import { assignPrefixByName } from "../stm/store/idempotencyPrefix.ts"
+import { assignPrefixByName, textOf } from "../stm/store/idempotencyPrefix.ts"
 import { Store, type StoreOptions } from "../stm/store/Store.ts"
+import { noteTenant } from "../stm/store/tenantOf.ts"
 import { Directory } from "./Directory.ts"
 import { withMetricLabels } from "./metricLabels.ts"
 import { buildLayer, openTenants } from "./openTenants.ts"
@@ -160,6 +161,7 @@ const classForAnyName = <K, E, R, S, E2, R2>(id: string, options: Options<K, E, 
   const open = Effect.fnUntraced(function* (name: K, scope: Scope.Scope, memoMap: Layer.MemoMap) {
     const layer = Store.layer(options.backend(name), options.store)
     const built = yield* withTenantLimits(Layer.buildWithMemoMap(layer, memoMap, scope))
+    noteTenant(Context.get(built, Store), id, textOf(name))
     yield* assignPrefixByName(Context.get(built, Store), id, name)
     return yield* buildLayer(options.layer, name, Context.get(built, Store), scope)
   })

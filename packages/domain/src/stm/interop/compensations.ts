@@ -7,7 +7,7 @@
  * source text of that function. It then recognizes compensations by that text, as `fiberFrames.ts` does for caches.
  */
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
+import * as Exit from "effect/Exit"
 import * as Scope from "effect/Scope"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
@@ -27,6 +27,11 @@ export interface Frame {
 /** Returns the frames of a fiber that may be those of compensations, the outermost first. */
 export const framesOf = (fiber: AnyFiber): ReadonlyArray<Frame> =>
   (fiber as FiberInternals)._stack?.filter((frame): frame is Frame => typeof frame.payload === "function") ?? []
+
+/** Whether a fiber is in a finalizer, such as `ensuring` or `onError`, after a failure or an interruption. */
+export const isCleaningUp = (fiber: AnyFiber): boolean =>
+  !isInterruptible(fiber) &&
+  (fiber as FiberInternals)._stack?.some(({ payload }) => Exit.isExit(payload) && Exit.isFailure(payload)) === true
 
 export const countFinalizers = ({ state }: Scope.Scope): number =>
   state._tag === "Open" ? (state.finalizers?.size ?? 1) : 0

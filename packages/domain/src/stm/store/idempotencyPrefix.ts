@@ -53,7 +53,7 @@ const prefixFor = (owner: Owner, seed: string): OwnedPrefix => ({ ...owner, pref
  * Turns a tenant's name of any type into a canonical string. `Formatter.format` alone would make all `Redacted` names
  * equal, and depend on the order of a record's fields.
  */
-const textOf = (name: unknown): string => {
+export const textOf = (name: unknown): string => {
   if (typeof name === "string") return name
   const format = (value: unknown) =>
     Redacted.isRedacted(value) ? hashOf(Formatter.format(Redacted.value(value))) : Formatter.format(value)

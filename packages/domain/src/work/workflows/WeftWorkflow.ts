@@ -35,6 +35,7 @@ import { millisOption } from "../../backend/input/durations.ts"
 import { checkOptions } from "../../backend/input/knownOptions.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
 import { Recognizer } from "../../stm/interop/compensations.ts"
+import { checkInto, isInto } from "../../stm/interop/deferredInto.ts"
 import { asOwnSide } from "../../stm/interop/ownRaces.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { workerOptionNames } from "../../data/leases/workerLifecycle.ts"
@@ -51,6 +52,7 @@ import { engines } from "./manage.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
 import { awaitChild, startChild } from "./operations/children.ts"
 import { resumeOnce, sendOnce } from "./operations/commands.ts"
+import { keepFirstResult } from "./operations/into.ts"
 import * as Patches from "./operations/patches.ts"
 import type { Next } from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
@@ -65,6 +67,7 @@ import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./s
 import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
 import * as Scheduling from "./stored/scheduling.ts"
+import { ifOwnEngineOrDie } from "./tenantGuard.ts"
 
 export { type Execution, get, list, remove, resume } from "./manage.ts"
 export type { Transactor } from "./operations/insideTransaction.ts"
@@ -106,6 +109,11 @@ export interface Options extends Pick<DJobs.WorkerOptions, "grace"> {
    * it. The execution still waits for it. Default: 5 minutes.
    */
   readonly settleTime?: Duration.Input | undefined
+  /**
+   * Lets tenants and partitions use this engine although it is built on another store. They then share all executions,
+   * so put the tenant into each idempotency key. Default: `false`, which refuses their calls with `InvalidInput`.
+   */
+  readonly shared?: boolean | undefined
 }
 
 type Engine = WorkflowEngine.WorkflowEngine["Service"]
@@ -209,8 +217,13 @@ const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<Workf
     })
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
-    const payload = yield* Effect.orDie(jsonCodec(workflow.payloadSchema).encode(given))
-    const start = Effect.asVoid(Tx.transact(executions.start(ref, payload, Scheduling.choose(workflow, given))))
+    const { encode, label } = jsonCodec(workflow.payloadSchema)
+    const payload = {
+      json: yield* Effect.orDie(encode(given)),
+      scheduling: Scheduling.choose(workflow, given),
+      ...label
+    }
+    const start = Effect.asVoid(Tx.transact(executions.start(ref, payload)))
     if (discard) return yield* guarded(shared, start)
     yield* wait(start)
     if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
@@ -278,6 +291,7 @@ const makeShared = Effect.fnUntraced(function* (options: Options, handles: Handl
   yield* recognizer.learnCopyOf(Workflow.make("check", { payload: {}, idempotencyKey: () => "" }))
   return {
     store: yield* Store,
+    isShared: options.shared === true,
     ...handles,
     recognizer,
     maxJournalEntries,
@@ -285,6 +299,44 @@ const makeShared = Effect.fnUntraced(function* (options: Options, handles: Handl
     settleMillis: Math.min(millisOption("settleTime of WeftWorkflow", settleTime), Number.MAX_SAFE_INTEGER),
     reported: new Set<string>()
   } satisfies Shared
+})
+
+/** Stores a signal. `isOfInto`: `DurableDeferred.into` or a race has sent it. */
+const sendSignal = Effect.fnUntraced(function* (
+  shared: Shared,
+  keepMillis: number,
+  [deferred, given]: Parameters<Engine["deferredDone"]>,
+  isOfInto: boolean
+) {
+  const { executions, store } = shared
+  const { deferredName: name, executionId, workflowName } = given
+  const run = yield* runOf(shared)
+  // A race or a queued item that has failed because of an outage has no outcome, just like a step. So nothing is
+  // stored, and the run or the item is tried again.
+  if (Exit.isFailure(given.exit) && stalls(given.exit.cause)) {
+    const { cause } = given.exit
+    const mustEnd = guarded(shared, executions.isInterrupted([workflowName, executionId]))
+    if (name.startsWith(prefixes.item) && stalls(cause, yield* mustEnd)) return yield* Effect.die(Cause.squash(cause))
+    if (run?.stalls(cause)) return yield* run.abandon(cause)
+  }
+  const outcome = yield* encodeExit(deferred, given.exit)
+  const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
+  if (isOwn && !isInTransaction(yield* Effect.context())) {
+    const exit = name.startsWith(prefixes.race)
+      ? given.exit
+      : yield* keepFirstResult(run, deferred, given.exit, outcome, isOfInto)
+    return yield* signalItself(run, name, exit, outcome)
+  }
+  // The winner of a race inside a transaction is not stored (`arrivals.ts`).
+  if (isOwn && name.startsWith(prefixes.race)) return
+  // If the signal is the outcome of a queued item that this fiber has taken, the item's job is completed in the same
+  // commit.
+  const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
+  const complete = item?.store.engine === store.engine ? item.complete : Effect.void
+  const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
+  const what = `signal ${name} to ${workflowName}/${executionId}`
+  const send = guarded(shared, sendOnce(run, what, Effect.andThen(complete, signal)))
+  yield* isOwn ? send : ifOwnEngineOrDie(shared, send)
 })
 
 type RunMethodName = "register" | "activityExecute" | "deferredResult" | "deferredDone" | "scheduleClock"
@@ -309,6 +361,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   const register = Effect.fnUntraced(
     function* (workflow: Workflow.Any, body: Parameters<WorkflowEngine.Encoded["register"]>[1]) {
       yield* shared.recognizer.learnCopyOf(workflow)
+      yield* checkInto(engine, workflow)
       yield* startCleanupTasks
       const watch = yield* dataWaits.watcher(concurrency)
       const registered = { shared, engine, workflow, body, watch, knownPatches: new Set<string>() }
@@ -318,30 +371,6 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     },
     Effect.provideService(Store, store)
   )
-  const deferredDone: Engine["deferredDone"] = Effect.fnUntraced(function* (deferred, given) {
-    const { deferredName: name, executionId, workflowName } = given
-    const run = yield* runOf(shared)
-    // A race or a queued item that has failed because of an outage has no outcome, just like a step. So nothing is
-    // stored, and the run or the item is tried again.
-    if (Exit.isFailure(given.exit) && stalls(given.exit.cause)) {
-      const { cause } = given.exit
-      const mustEnd = guarded(shared, executions.isInterrupted([workflowName, executionId]))
-      if (name.startsWith(prefixes.item) && stalls(cause, yield* mustEnd)) return yield* Effect.die(Cause.squash(cause))
-      if (run?.stalls(cause)) return yield* run.abandon(cause)
-    }
-    const outcome = yield* encodeExit(deferred, given.exit)
-    const isOwn = run?.ref[0] === workflowName && run.ref[1] === executionId
-    if (isOwn && !isInTransaction(yield* Effect.context())) return yield* signalItself(run, name, given.exit, outcome)
-    // The winner of a race inside a transaction is not stored (`arrivals.ts`).
-    if (isOwn && name.startsWith(prefixes.race)) return
-    // If the signal is the outcome of a queued item that this fiber has taken, the item's job is completed in the same
-    // commit.
-    const item = name.startsWith(prefixes.item) ? takenItems.get(yield* Effect.fiber) : undefined
-    const complete = item?.store.engine === store.engine ? item.complete : Effect.void
-    const signal = executions.signal([workflowName, executionId], name, outcome, keepMillis)
-    const what = `signal ${name} to ${workflowName}/${executionId}`
-    yield* guarded(shared, sendOnce(run, what, Effect.andThen(complete, signal)))
-  })
   // The engine of `makeUnsafe` would decode each stored outcome itself, and turn one that it can't read into a defect.
   // So `engine` below replaces `activityExecute`, `deferredResult` and `deferredDone`. The three stubs that
   // `makeUnsafe` gets here are never called.
@@ -354,12 +383,18 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     deferredResult: unused,
     deferredDone: unused
   })
+  const execute = withChildren(shared, effectEngine.execute)
   const engine: Engine = {
     ...effectEngine,
-    execute: withChildren(shared, effectEngine.execute),
+    register: (workflow, body) => ifOwnEngineOrDie(shared, effectEngine.register(workflow, body)),
+    execute: (workflow, options) => ifOwnEngineOrDie(shared, execute(workflow, options)),
+    poll: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.poll(workflow, id)),
+    interrupt: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.interrupt(workflow, id)),
+    interruptUnsafe: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.interruptUnsafe(workflow, id)),
+    resume: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.resume(workflow, id)),
     activityExecute: (activity, attempt) => inRun(shared, (run) => runStep(run, activity, attempt)),
     deferredResult: (deferred) => inRun(shared, (run) => deferredResult(run, deferred)),
-    deferredDone
+    deferredDone: (...call) => Effect.withFiber((fiber) => sendSignal(shared, keepMillis, call, isInto(fiber)))
   }
   engines.set(engine, shared)
   return Context.make(WorkflowEngine.WorkflowEngine, engine)
@@ -379,7 +414,8 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
     keep: true,
     maxJournalEntries: true,
     maxJournalBytes: true,
-    settleTime: true
+    settleTime: true,
+    shared: true
   })
   let handles: Handles | undefined
   return Layer.effectContext(Effect.suspend(() => make(options, (handles ??= makeHandles(options)))))
@@ -393,16 +429,16 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
  *
  * `before` names what follows the new step: a step, a sleep, a signal or a race by its name, and a child or a queued
  * item by its idempotency key. If another new step follows, name both that step and what follows it, because an
- * execution may have missed the first deploy. With a wrong name, the result is `true`.
+ * execution may have missed the first deploy.
  *
  * ```ts
  * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)
  * yield* DurableClock.sleep({ name: `month ${month}`, duration: "30 days" })
  * ```
  *
- * - Errors: none. The execution is failed if `before` has a form that can never match, if a key in it also names an
- *   earlier child or item, or if one `name` is used in two places. It is also failed if, after a `true`, it reaches
- *   a step that had finished earlier, instead of what `before` names.
+ * - Errors: none. The execution is failed if `before` has a form that can never match, if it names something
+ *   that the code has reached before the call, or if one `name` is used in two places. It stalls before the new step
+ *   if a wrong name has left a finished step behind.
  * - Cost: one entry of the journal. The first `true` takes at most one commit.
  */
 export const patched = (
@@ -410,9 +446,39 @@ export const patched = (
   options: { readonly before: Next }
 ): Effect.Effect<boolean, never, WorkflowEngine.WorkflowInstance> => {
   checkOptions("WeftWorkflow.patched", options, { before: true })
-  return CurrentRun.use((run) =>
-    run === undefined
-      ? Effect.die(new Error("patched works only inside a workflow that WeftWorkflow.layer runs"))
-      : Patches.patched(run, name, options.before)
-  )
+  return withRun("patched", (run) => Patches.patched(run, name, options.before))
 }
+
+const withRun = <A, R>(caller: string, use: (run: WorkflowRun) => Effect.Effect<A, never, R>) =>
+  CurrentRun.use((run) =>
+    run === undefined
+      ? Effect.die(new Error(`${caller} works only inside a workflow that WeftWorkflow.layer runs`))
+      : use(run)
+  )
+
+const mark = (marker: "added" | "removed", names: ReadonlyArray<string>) =>
+  withRun(marker, ({ renames }) => Effect.sync(() => names.forEach((name) => renames.markers[marker].add(name))))
+
+/**
+ * Says that these steps are not old ones under new names, so that even an execution which is past their place runs
+ * them. Without a marker, it would stall there. To let it skip them, use `patched`. Call this before the steps.
+ *
+ * It takes the names of steps, sleeps and signals, of the workflows of children, and of the queues of items.
+ *
+ * - Errors: none.
+ * - Cost: none. It stores nothing.
+ */
+export const added = (...names: ReadonlyArray<string>): Effect.Effect<void, never, WorkflowEngine.WorkflowInstance> =>
+  mark("added", names)
+
+/**
+ * Says that the code no longer has these steps, not even under new names. Without a marker, an execution that has run
+ * one of them would stall at its next new step. Call this where the steps were, or earlier.
+ *
+ * It takes the names of steps, sleeps, signals and races, of the workflows of children, and of the queues of items.
+ *
+ * - Errors: none.
+ * - Cost: none. It stores nothing.
+ */
+export const removed = (...names: ReadonlyArray<string>): Effect.Effect<void, never, WorkflowEngine.WorkflowInstance> =>
+  mark("removed", names)

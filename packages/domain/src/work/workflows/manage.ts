@@ -18,6 +18,7 @@ import type { Shared } from "./run/RunState.ts"
 import { CurrentRun, CurrentStep } from "./run/WorkflowRun.ts"
 import type { Backoff } from "./stored/backoffs.ts"
 import { jsonCodec } from "./stored/outcomes.ts"
+import { ifOwnEngine } from "./tenantGuard.ts"
 
 /** The store and the collections of each engine that `WeftWorkflow.layer` has made. */
 export const engines: WeakMap<object, Shared> = sharedByCopies("workflowEngines", () => new WeakMap())
@@ -29,9 +30,9 @@ const withWorkflow = <A>(
 ): Effect.Effect<A, StoreError, WorkflowEngine> =>
   WorkflowEngine.use((engine) => {
     const shared = engines.get(engine)
-    return shared === undefined
-      ? invalidInput("This WorkflowEngine is not Weft's. Provide WeftWorkflow.layer()")
-      : Effect.provideService(use(inspect.of(shared.executions, workflow._tag), shared), Store, shared.store)
+    if (shared === undefined) return invalidInput("This WorkflowEngine is not Weft's. Provide WeftWorkflow.layer()")
+    const used = use(inspect.of(shared.executions, workflow._tag), shared)
+    return ifOwnEngine(shared, Effect.provideService(used, Store, shared.store))
   })
 
 /** An execution, as `list` and `get` return it. Times are milliseconds since 1970. */

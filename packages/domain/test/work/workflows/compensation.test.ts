@@ -494,16 +494,19 @@ describe("invalid workflows are refused", () => {
     [/returned a promise/, Promise.resolve(1)],
     [/its result can't be stored/, 0.5]
   ] as const)
-    law(`a step with an unusable result is still compensated: ${message.source}`, function* ({ log, undone }) {
-      let result: any = value
-      const charge = Activity.make({ name: "charge", success: Schema.Int, execute: Effect.sync(() => result) })
-      const app = yield* scenario(() => inOrder(undone(charge, "refund"), signal("never")))
-      yield* Effect.all([app.work, app.start, wait3s, app.interrupt, wait3s])
-      assert.match((yield* app.job)!.failure!, message)
-      result = 1
-      yield* Effect.all([app.resume, Effect.exit(app.result)])
-      assert.deepStrictEqual(log, ["refund"])
-    })
+    law(
+      `a step with an unusable result is compensated after a fix and a resume: ${message.source}`,
+      function* ({ log, undone }) {
+        let result: any = value
+        const charge = Activity.make({ name: "charge", success: Schema.Int, execute: Effect.sync(() => result) })
+        const app = yield* scenario(() => inOrder(undone(charge, "refund"), signal("never")))
+        yield* Effect.all([app.work, app.start, wait3s])
+        assert.match((yield* app.job)!.failure!, message)
+        result = 1
+        yield* Effect.all([app.resume, wait3s, app.interrupt, Effect.exit(app.result)])
+        assert.deepStrictEqual(log, ["refund"])
+      }
+    )
 
   law("a transactional step that interrupts itself and is retried commits once", function* () {
     const left = [Effect.interrupt]

@@ -1,11 +1,12 @@
 /**
- * Tests that a graceful stop of a worker, and a deploy that adds, renames or removes steps, repeat no step of a
+ * Tests that a graceful stop of a worker, and a deploy that adds or removes steps, repeat no step of a
  * workflow. A step is an activity. Assigning other code to a variable stands for a deploy. `does` and `slow` make steps
  * that log, and `app.work` starts a worker (`laws.ts`).
  */
 import { assert } from "@effect/vitest"
 import { Effect, Schema } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { inOrder, wait3s, inParallel, failingStep, law, millisOf, type WorkflowCode } from "./laws.ts"
 
@@ -41,19 +42,20 @@ law("a step still loses its race against a timer while its worker stops", functi
   assert.deepStrictEqual(log, ["late begins", "next"])
 })
 
-for (const change of ["added", "renamed"] as const)
-  law(`a step that is ${change} while its execution waits runs once`, function* ({ does, log }) {
-    let middle: WorkflowCode = does("charge")
-    const app = yield* scenario(() => inOrder(does("first"), middle, signal("go"), does("ship")))
-    yield* Effect.all([app.work, app.start, wait3s])
-    middle = change === "added" ? inOrder(does("pay"), sleep("pause", 500), middle) : does("pay")
-    yield* Effect.all([app.send("go"), app.result])
-    assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
-  })
+law("a step that is added while its execution waits runs once", function* ({ does, log }) {
+  let middle: WorkflowCode = does("charge")
+  const app = yield* scenario(() => inOrder(does("first"), middle, signal("go"), does("ship")))
+  yield* Effect.all([app.work, app.start, wait3s])
+  middle = inOrder(WeftWorkflow.added("pay"), does("pay"), sleep("pause", 500), middle)
+  yield* Effect.all([app.send("go"), app.result])
+  assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
+})
 
 law("a replay gives a newly deployed step its own result, not an old step's", function* ({ log, note }) {
   let added: WorkflowCode = Effect.void
-  const app = yield* scenario(() => inOrder(added, step("charge", Effect.succeed("receipt")), signal("go")))
+  const app = yield* scenario(() =>
+    inOrder(WeftWorkflow.added("risk"), added, step("charge", Effect.succeed("receipt")), signal("go"))
+  )
   yield* Effect.all([app.work, app.start, wait3s])
   added = Effect.flatMap(step("risk", Effect.succeed("low")), (risk) => (risk === "low" ? note(risk) : failingStep))
   yield* Effect.all([app.send("go"), app.result])
@@ -65,7 +67,9 @@ law("a signal sent after a newly deployed step carries that step's own result", 
   const price = DurableDeferred.make("price", { success: Schema.String })
   const token = DurableDeferred.tokenFromExecutionId(price, { workflow: other.workflow, executionId: other.id })
   let added: WorkflowCode = Effect.void
-  const app = yield* scenario(() => inOrder(added, step("old", Effect.succeed("old")), signal("go")))
+  const app = yield* scenario(() =>
+    inOrder(WeftWorkflow.added("new"), added, step("old", Effect.succeed("old")), signal("go"))
+  )
   yield* Effect.all([other.work, other.start, app.work, app.start, wait3s])
   added = Effect.flatMap(step("new", Effect.succeed("new")), (value) =>
     DurableDeferred.succeed(price, { token, value })
@@ -78,7 +82,7 @@ law("a later step still runs after an earlier one was removed", function* ({ doe
   let removed: WorkflowCode = does("old")
   const app = yield* scenario(() => inOrder(removed, signal("go"), does("ship")))
   yield* Effect.all([app.work, app.start, wait3s])
-  removed = Effect.void
+  removed = WeftWorkflow.removed("old")
   yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["old", "ship"])
 })

@@ -70,10 +70,11 @@ const toolsOf = (log: Array<string>, server: Parameters<typeof openProcess>[0]) 
 
 export const law = (
   name: string,
-  body: (tools: ReturnType<typeof toolsOf>) => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>
+  body: (tools: ReturnType<typeof toolsOf>) => Generator<Effect.Effect<any, any, Store | Scope.Scope>, void, never>,
+  limits?: { readonly valueBytes: number }
 ) =>
   test(name, () => {
-    const server = remote(MemoryBackend.make())
+    const server = remote(MemoryBackend.make({ limits }))
     const tools = toolsOf([], server)
     const count = Effect.sync(() => tools.counts.calls++)
     const opened = openProcess({

@@ -84,7 +84,7 @@ law("a step whose result is too large for the store runs once, and fails its exe
   const large = Effect.sync(() => String(++runs).repeat(valueBytes))
   const app = yield* scenario(() => step("large", large))
   yield* Effect.all([app.work, app.start])
-  assert.include(yield* failureOf(app), "can't store what it has done")
+  assert.include(yield* failureOf(app), `The step "large" has run, but its result can't be stored`)
   assert.deepStrictEqual([yield* app.state, runs], ["failed", 1])
 })
 

@@ -9,7 +9,7 @@ import { assert } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import type { Next } from "../../../src/work/workflows/operations/patches.ts"
-import { patched } from "../../../src/work/workflows/WeftWorkflow.ts"
+import { added as markAdded, patched } from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, promiseOf, race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { executeChild, failingStep, inOrder, inParallel, law, resumeWith, wait3s, type WorkflowCode } from "./laws.ts"
 
@@ -223,12 +223,17 @@ for (const what of ["step", "interrupt", "detached child"] as const)
 
 for (const suspends of [false, true])
   law(
-    `a typo in 'before' halts after one new step${suspends ? ", which suspends" : ""}`,
+    `a typo in 'before' halts after one step that is marked as added${suspends ? ", which suspends" : ""}`,
     function* ({ does, log, undone }) {
       const month = (i: number, prefix?: string) => {
         const fee = inParallel(does(`fee ${i}`), suspends ? sleep(`fee ${i}`, 1_500) : Effect.void)
         const added = prefix ? ifPatched(`fee ${i}`, { signal: prefix + i }, fee) : Effect.void
-        return inOrder(undone(step(`charge ${i}`, Effect.void), "refund"), added, signal(`month ${i}`))
+        return inOrder(
+          markAdded(`fee ${i}`),
+          undone(step(`charge ${i}`, Effect.void), "refund"),
+          added,
+          signal(`month ${i}`)
+        )
       }
       const year = (prefix?: string) => inOrder(...[1, 2, 3, 4].map((i) => month(i, prefix)))
       const app = yield* startRelease(year())
@@ -255,6 +260,7 @@ for (const what of ["begins a step", "suspends", "fails"] as const)
       const app = yield* startRelease(old)
       yield* app.deploy(
         inOrder(
+          markAdded("fee"),
           ifPatched("fee", { step: "typo" }, does("fee")),
           old,
           what === "fails" ? Effect.fail("no") : does("ship")
@@ -278,7 +284,12 @@ const replaced = ifPatched(
 
 for (const [what, code] of Object.entries<WorkflowCode>({
   "runs in parallel": inParallel(replaced, book),
-  "was moved after the step in `before`": inOrder(patched("fee", { before: { step: "ship" } }), ship, book),
+  "was moved after the step in `before`": inOrder(
+    patched("fee", { before: { step: "ship" } }),
+    markAdded("ship"),
+    ship,
+    book
+  ),
   "is the patched step itself": ifPatched("book", { step: "ship" }, book)
 }))
   law(`a new patch is not reported as misplaced if the finished step ${what}`, function* () {

@@ -102,7 +102,7 @@ export const signalItself = Effect.fnUntraced(function* (
   run: WorkflowRun,
   given: string,
   exit: AnyExit,
-  value: Outcome
+  outcome: Outcome
 ) {
   const [name, at] = [storedNameOf(run, given), yield* run.guard(now)]
   const coroutine = run.coroutineOf(yield* Effect.fiber)
@@ -128,6 +128,8 @@ export const signalItself = Effect.fnUntraced(function* (
       : race.mustReplay ||
         (stored === undefined && run.compensationLog.missing.length > 0) ||
         countFinalizers(run.instance.scope) > race.finalizersBefore
+  // Each replay compares such a winner with its own as a whole, so it has no `members`.
+  const value = race && mustReplay && "value" in outcome ? { value: outcome.value } : outcome
   if (stored === undefined)
     run.journal.put("signal", name, { at, value, ...(cause && repair && { repair }), mustReplay }, "beforeWork")
   run.changed()
@@ -137,7 +139,10 @@ export const signalItself = Effect.fnUntraced(function* (
   run.history.noteDelivered(label)
   if (stored === undefined && !mustReplay) run.noteEvent("delivered", race.path, "beforeWork")
   // This replay has run the race again, although a winner is stored. It must have come to the same result.
-  if (stored?.mustReplay !== true || ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, value)))
+  if (
+    stored?.mustReplay !== true ||
+    ("cause" in value ? "cause" in stored.value : Equal.equals(stored.value, { value: value.value }))
+  )
     return
   const text = `${run.label} has stalled, because ${describe(label)} has a different result than before. Its branches have compensations, so each replay runs them. Nothing is lost. Roll back, or compute that result in a step`
   return yield* run.abandon(Cause.fail(new Error(text)))

@@ -45,7 +45,7 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
   // the child as its owner, and gives up the ownership below.
   if (owned.stateOf(childSignal(child)) === "stopped")
     yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value)
-  if (!(yield* shared.executions.start(child, payload.json, payload.scheduling))) yield* shared.executions.disown(child)
+  if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
 
@@ -97,6 +97,7 @@ export const startChild = Effect.fnUntraced(function* (
       return yield* run.abandon(Cause.fail(new Error(text)))
     }
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
+    run.renames.noteStart(kind, name, run.coroutineOf(yield* Effect.fiber))
     if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
       yield* asEngine(Tx.transact(start), run.shared).pipe(
         Effect.catchTag(refusals, (error) => Effect.die(new Error(run.halt(noteRefusal(run, child, error))))),

@@ -59,7 +59,19 @@ const decide = Effect.fnUntraced(function* (run: WorkflowRun, name: string, next
     const text = `names the ${each}, but one of ${JSON.stringify(group.value)} with that key comes before the new step. Put the name of the workflow or queue before the key: "NAME/${splitLabel(each)[1]}"`
     return yield* refuse(run, name, text)
   }
-  if (!next.some((each) => answered.has(each)) && !(yield* started.hasAny(next))) return true
+  const hasBegun = (names: ReadonlyArray<string>) =>
+    Effect.map(started.hasAny(names), (isStarted) => isStarted || names.some((each) => answered.has(each)))
+  if (!(yield* hasBegun(next))) return true
+  // What this run has reached already, such as a deadline of all iterations, does not show that the execution is past
+  // the new step. Even a new execution would skip the step.
+  const [ahead, behind] = [[], []] as [Array<string>, Array<string>]
+  for (const each of next) ((yield* reached.hasAny([each])) ? behind : ahead).push(each)
+  if (!(yield* hasBegun(ahead)))
+    return yield* refuse(
+      run,
+      name,
+      `names the ${behind[0]}, which also comes before the new step. Name what follows it`
+    )
   // Say one deploy adds step B before step C, and the next deploy adds step A with only B in `before`. An execution
   // that began C before both deploys never began B, so it wrongly runs A. The mistake can only be detected here, when B
   // is skipped. Stop before a loop repeats the mistake.

@@ -18,6 +18,7 @@ import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withoutPromise } from "../../../backend/input/promises.ts"
 import { withRealTimers } from "../../../backend/time/hostClock.ts"
+import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { messageOf } from "../../../data/leases/describeCause.ts"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
 import { Store } from "../../../stm/store/Store.ts"
@@ -29,7 +30,7 @@ import { localWork } from "../../../data/leases/LocalWork.ts"
 import type { Coroutine } from "../run/Coroutine.ts"
 import type { Probe } from "../run/DataWaits.ts"
 import { allowsWork } from "../run/decisions/waitStatus.ts"
-import type { StepState, Wait, Work } from "../run/Wait.ts"
+import { hasFault, type StepState, type Wait, type Work } from "../run/Wait.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { type Entry, isTimer, labelOf, type Outcome } from "../stored/entries.ts"
 import { now, together } from "../stored/Executions.ts"
@@ -126,18 +127,6 @@ const runTransactional = Effect.fnUntraced(function* (step: Step, transactor: Tr
   return stored === undefined ? yield* exit : journal.learn("step", wait.name, stored)
 })
 
-/**
- * Handles a plain step that has succeeded, but whose result can't be stored. The step has taken effect. Storing a
- * failure instead would keep its compensation from running, so the execution waits for an operator.
- */
-const pauseUnstorable = ({ activity, run, wait }: Step, defect: unknown): StepState => {
-  // If the step has no compensation, nothing needs its result after an interrupt of the execution, so it need not run
-  // again then.
-  if (wait.compensations.length === 0) run.giveUp(wait)
-  const text = `The step "${activity.name}" has run, but its result can't be stored. Fix it, and resume. ${String(defect)}`
-  return { _tag: "paused", fault: text }
-}
-
 const storeOutcome = Effect.fnUntraced(function* (
   { activity, entryOf, run, wait }: Step,
   coroutine: Coroutine,
@@ -166,7 +155,7 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
     }),
     Effect.tapCauseIf(Cause.hasDies, (cause) => {
       run.defects.set(wait.label, Cause.squash(cause))
-      return Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, cause)
+      return Effect.logWarning(`${run.label} has a defect in the step "${activity.name}"`, causeWithoutSecrets(cause))
     }),
     Workflow.intoResult,
     Effect.exit
@@ -177,7 +166,7 @@ const runToEnd = Effect.fnUntraced(function* (step: Step, transactor: Transactor
     if (Exit.isFailure(exit)) return yield* storeOutcome(step, coroutine, exit)
     if (transactor) return idle
     const stored = Effect.andThen(withoutPromise("step", exit), storeOutcome(step, coroutine, exit))
-    return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(pauseUnstorable(step, defect)))
+    return yield* Effect.catchDefect(stored, (defect) => Effect.succeed(run.pauseUnstorable(wait.name, String(defect))))
   }
   run.giveUp(wait, Exit.isFailure(ran) && Cause.hasDies(ran.cause) ? "failed" : "interrupted")
   // The step has died, and the workflow does not turn defects into results (`CaptureDefects`). So the execution stalls.
@@ -224,7 +213,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
       }))
     const running = Effect.onExit(runToEnd({ run, activity, wait, entryOf }, transactor), (exit) => {
       const isAborted = wait.state._tag === "aborting"
-      wait.state = Exit.isSuccess(exit) ? exit.value : idle
+      if (!hasFault(wait)) wait.state = Exit.isSuccess(exit) ? exit.value : idle
       return Exit.isSuccess(exit) || isAborted ? Effect.void : run.abandon(exit.cause)
     })
     const own = WorkflowInstance.initial(workflowForSteps(instance.workflow), instance.executionId)

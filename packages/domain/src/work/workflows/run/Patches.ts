@@ -45,7 +45,10 @@ const reachedBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray
 /**
  * Returns the labels that `patched` counts as started: steps that may have taken effect, and waits that were reached.
  */
-const startedBy = (entries: Stored): ReadonlyArray<string> => [...startedSteps(entries), ...entries.flatMap(reachedBy)]
+export const startedBy = (entries: Stored): ReadonlyArray<string> => [
+  ...startedSteps(entries),
+  ...entries.flatMap(reachedBy)
+]
 
 /**
  * The maximum number of patch names that a worker remembers. Names may contain data, so there may be any number of

@@ -18,6 +18,8 @@ import type { Wait } from "./Wait.ts"
 /** What all runs of an engine share. */
 export interface Shared {
   readonly store: Store.Shape
+  /** Whether tenants may use the engine although it is not on their store. */
+  readonly isShared: boolean
   readonly executions: Executions
   readonly dataWaits: DataWaits
   readonly recognizer: Recognizer

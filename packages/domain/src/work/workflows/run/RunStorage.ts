@@ -11,7 +11,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import { constVoid } from "effect/Function"
-import { isOutage } from "../../../backend/errors.ts"
+import { isOutage, isTooLarge } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import type { LeaseLost } from "../../jobs/DJobs.ts"
 import { StepLimit } from "../../../stm/store/StepLimit.ts"
@@ -27,7 +27,11 @@ import type { OwnedWork } from "./OwnedWork.ts"
 import type { RunState } from "./RunState.ts"
 import type { Command } from "./Wait.ts"
 
-type Run = RunState & { readonly compensationLog: CompensationLog; readonly owned: OwnedWork }
+interface Run extends RunState {
+  readonly compensationLog: CompensationLog
+  readonly owned: OwnedWork
+  pauseUnstorable(name: string, why: string): void
+}
 
 /** The maximum number of journal changes, starts and stops of children in one commit. */
 const maxChanges = 200
@@ -224,7 +228,14 @@ export class RunStorage {
       body: () => this.limit.run(saveSome),
       step: constVoid
     })
-    return Effect.mapError(saveAll, (error) => this.explain(error))
+    return Effect.catch(saveAll, (error) => {
+      // A commit that is too large is divided, until the change that is too large by itself comes first.
+      const [first] = changes
+      if (!StoreError.is(error) || !isTooLarge(error) || first?.kind !== "step" || first.entry === undefined)
+        return Effect.fail(this.explain(error))
+      this.run.pauseUnstorable(first.name, error.message)
+      return this.save(starts)
+    })
   }
 
   /**

@@ -3,6 +3,7 @@
  * `WorkflowRun.ts` keeps the waits of a run, and `decide.ts` chooses which to start or end.
  */
 import type * as Effect from "effect/Effect"
+import { capitalize } from "effect/String"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import type { Store } from "../../../stm/store/Store.ts"
@@ -103,3 +104,7 @@ export const hasFault = ({ state }: Wait): boolean => state._tag === "paused" &&
 /** Returns the error message for work whose `withCompensation` is inside `step`. */
 export const compensationInside = (step: OuterStep): string =>
   `It has a compensation inside ${describe(step.label)}. No replay would find it, so its work was not started. Move withCompensation out of that step, deploy, and resume`
+
+/** Returns the error message for a step whose outcome can't be stored. */
+export const unstorable = (label: string, why: string): string =>
+  `${capitalize(describe(label))} has run, but its result can't be stored. Fix it, and resume. ${why}`

@@ -28,7 +28,7 @@ import { type Entry, isFailure, isTimer, isWork, labelOf, type Path, prefixes, t
 import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
 import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
-import { isUnfinished, unknownStep } from "../stored/progress.ts"
+import { isUnfinished, progressOf, unknownStep } from "../stored/progress.ts"
 import { describe } from "../stored/timeline.ts"
 import { type Coroutine, onRun } from "./Coroutine.ts"
 import { Coroutines } from "./Coroutines.ts"
@@ -37,9 +37,19 @@ import { Failures } from "./Failures.ts"
 import { History, idOf } from "./History.ts"
 import { OwnedWork } from "./OwnedWork.ts"
 import { Patches } from "./Patches.ts"
+import { Renames } from "./Renames.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
-import { compensationInside, type HeadStart, isCancelled, isPlainStep, type Request, type Wait } from "./Wait.ts"
+import {
+  compensationInside,
+  type HeadStart,
+  isCancelled,
+  isPlainStep,
+  type Request,
+  type StepState,
+  unstorable,
+  type Wait
+} from "./Wait.ts"
 
 export const CurrentRun = Context.Reference<WorkflowRun | undefined>("@weft/domain/WeftWorkflow/CurrentRun", {
   defaultValue: () => undefined
@@ -101,6 +111,7 @@ export class WorkflowRun implements RunState {
   readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)
   readonly compensationLog: CompensationLog = new CompensationLog(this)
+  readonly renames: Renames = new Renames(this)
   readonly failures = new Failures()
   readonly owned: OwnedWork = new OwnedWork(this)
   readonly coroutines: Coroutines = new Coroutines({
@@ -387,7 +398,9 @@ export class WorkflowRun implements RunState {
       innerWaits: 0,
       interruption: undefined
     }
-    const fault = this.checkRules(wait)
+    // A step that must finish before the compensations must not repeat a nested step whose outcome was unstorable.
+    const isUnstorable = this.state._tag === "stopping" && progressOf(this.journal, name) === "unstorable"
+    const fault = this.checkRules(wait) ?? (isUnstorable ? unstorable(label, "") : undefined)
     if (fault !== undefined) wait.state = { _tag: "paused", fault }
     this.waits.set(wait.id, wait)
     this.history.reserveNamesInside(path)
@@ -473,7 +486,7 @@ export class WorkflowRun implements RunState {
     // before further work. A step without rivals needs none. A signal needs one, because it may come before or after an
     // interrupt. So does the start of a child, because a child may be started twice. A step inside a race needs
     // one, so that a replay which skips the race knows its name.
-    const needsEvent = kind === "signal" || kind === "owned" || path.length > 1
+    const needsEvent = kind !== "step" || path.length > 1
     const urgency = isAfterCancel || this.hasRivals ? "beforeWork" : needsEvent ? "later" : "never"
     this.noteEvent(isAfterCancel ? "deliveredAfterCancel" : "delivered", path, isLogged ? urgency : "never")
     this.history.noteDelivered(label)
@@ -500,6 +513,19 @@ export class WorkflowRun implements RunState {
     const at = this.journal.get("started", wait.name)?.at ?? this.nowMillis
     if (isPlainStep(wait) && !this.journal.has("step", wait.name))
       this.journal.put("started", wait.name, { at, value }, "later")
+  }
+
+  /**
+   * Handles a step that has run, but whose outcome can't be stored. It may have taken effect. Storing a failure instead
+   * would hide that, so the execution waits for an operator. A resume runs the step again, and an interrupt does not.
+   */
+  pauseUnstorable(name: string, why: string): StepState {
+    const label = labelOf("step", name)
+    const paused: StepState = { _tag: "paused", fault: unstorable(label, why) }
+    this.journal.remove("step", name, "now")
+    this.journal.put("started", name, { at: this.nowMillis, value: "unstorable" }, "now")
+    for (const wait of this.waits.values()) if (wait.label === label) wait.state = paused
+    return paused
   }
 
   /** In a child workflow, records that an earlier run may have begun a step that this run has not reached. */

@@ -12,6 +12,7 @@ import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { LendSlot } from "../../jobs/worker/LentSlots.ts"
+import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { tracked } from "../../../data/leases/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
@@ -51,6 +52,12 @@ export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: un
     cause === undefined ? undefined : { cause }
   )
 
+/** The error of a run that holds back a wait. It leaves the job to workers with other code. */
+const mayBeRenamed = (run: WorkflowRun, wait: Wait): Error =>
+  new UnreadableWork(
+    `${run.label} has stalled, because ${describe(wait.label)} is new, and this code has not reached ${listOf(run.renames.oldNamesOf(wait))}. A rename would repeat that. Nothing was repeated or undone. Roll back, or mark the change with WeftWorkflow.patched, added or removed`
+  )
+
 /**
  * Returns a failure if the journal would exceed its limits with `added` more entries. The limits apply only in the
  * state `running`, so that an `interrupt` can still run handlers and compensations, and end the execution.
@@ -81,6 +88,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
   const { compensationLog, journal, storage } = run
   for (const wait of waits) {
     compensationLog.open(wait)
+    run.renames.noteStart(wait.kind, wait.name, wait.coroutine)
     // The entry `started` lets a later run know that a plain step may have taken effect before a crash. It costs an
     // extra commit, so it is written only if the execution has something to compensate.
     const mustMark = isPlainStep(wait) && run.state._tag !== "finalizing" && compensationLog.hasWork
@@ -215,6 +223,8 @@ const applyDecision = (run: WorkflowRun, fiber: AnyFiber, decision: Decision): A
       const error = lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`)
       return Effect.andThen(run.storage.save(), Effect.fail(error))
     }
+    case "stallAtRename":
+      return Effect.fail(mayBeRenamed(run, decision.wait))
     case "suspend":
     case "handOver":
       // Stop the released children and items first. Only that commit tells whether they end immediately, or the

@@ -16,6 +16,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import { capitalize } from "effect/String"
 import * as Workflow from "effect/workflow/Workflow"
+import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { messageOf } from "../../../data/leases/describeCause.ts"
 import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../../stm/interop/compensations.ts"
 import { labelOf, type Repair } from "../stored/entries.ts"
@@ -241,7 +242,7 @@ const releaseResources = (run: WorkflowRun, finalizers: ReadonlyArray<Finalizer>
     return Effect.forEach(left.reverse(), (release) =>
       Effect.suspend(() => release(Exit.void)).pipe(
         Effect.catchCauseIf(Cause.hasDies, (cause) =>
-          Effect.logWarning(`${run.label} can't release a resource`, cause)
+          Effect.logWarning(`${run.label} can't release a resource`, causeWithoutSecrets(cause))
         ),
         Effect.forkChild({ uninterruptible: true }),
         Effect.flatMap(Fiber.await)

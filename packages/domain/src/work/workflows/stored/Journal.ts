@@ -150,8 +150,10 @@ export class Journal {
    */
   forget(labels: ReadonlyArray<string>): void {
     for (const [kind, name] of labels.map(splitLabel)) {
-      const step = kind === "step" ? this.get(kind, name) : undefined
-      if (step && isFailure(step)) this.put("started", name, { at: step.at, value: "failed" }, "now")
+      const outcome = this.get(kind, name)
+      this.keepTimeOf(labelOf(kind, name))
+      if (kind === "step" && outcome && isFailure(outcome))
+        this.put("started", name, { at: outcome.at, value: "failed" }, "now")
       const owned = kind === "signal" ? this.get("owned", name) : undefined
       if (owned !== undefined) this.put("owned", name, { ...owned, value: { ...owned.value, state: "stopped" } }, "now")
       // The outcome goes last. After a crash between two commits, the next run finds a failed sibling only by that.
@@ -159,6 +161,28 @@ export class Journal {
       if (kind !== "step") this.remove("clock", name, "now")
     }
     if (labels.length > 0) this.addEvent(["reset", labels], "beforeWork")
+  }
+
+  /** Keeps the time of an outcome. Only later work can have depended on it (`Renames.ts`). */
+  private keepTimeOf(label: string): void {
+    const at = this.get(...splitLabel(label))?.at
+    if (at !== undefined && !this.has("awaited", label)) this.put("awaited", label, { at, value: null }, "now")
+  }
+
+  /** Records that an operator has resumed the execution with these failures, because fixed code handles them anew. */
+  keepFailures(labels: ReadonlyArray<string>, at: number): void {
+    for (const label of labels) {
+      this.keepTimeOf(label)
+      this.put("awaited", labelOf("halt", label), { at, value: null }, "now")
+    }
+  }
+
+  /** For each label, when it was last passed to `keepFailures`. */
+  get keptFailureTimes(): ReadonlyArray<readonly [label: string, millis: number]> {
+    return [...this.all("awaited")].flatMap(([name, { at }]) => {
+      const [kind, label] = splitLabel(name)
+      return kind === "halt" ? [[label, at] as const] : []
+    })
   }
 
   /** Whether there are changes that are at least this urgent. */

@@ -9,6 +9,8 @@ import type { Choice } from "./scheduling.ts"
 
 export interface Payload {
   readonly json: Schema.Json
+  /** Set if its Schema has a union without tags (`unionMembers.ts`). */
+  readonly members?: ReadonlyArray<string>
   /** Chooses the group and the priority that belong to this payload. */
   readonly scheduling: Choice
   /** Says in words how a stored payload differs from this one. Returns `undefined` if it does not. */
@@ -91,6 +93,7 @@ export const make = Effect.fnUntraced(function* (
   const context = yield* Effect.context<never>()
   return {
     json,
+    ...jsonCodec(schema).label,
     differenceFrom: (stored) => Effect.provideContext(Tx.outside(difference(schema, stored, json)), context)
   }
 })

@@ -39,6 +39,17 @@ export const withPlainName = (name: string) => [
   name.replace(/ \(for (step|signal|owned|detached|finalizers) .*\)$/, "")
 ]
 
+/**
+ * Returns the spellings of the name that the code has given to a step, a sleep, a signal or a race. For a child it is
+ * the name of its workflow, and for an item that of its queue.
+ */
+export const givenNamesOf = (label: string): ReadonlyArray<string> => {
+  const [kind, name] = partsOf(label)
+  if (kind === "child" || kind === "item") return [name.slice(0, name.lastIndexOf("/"))]
+  const isOfActivities = kind === "race" && name.startsWith(activityRace)
+  return [...withPlainName(name), ...(isOfActivities ? withPlainName(name.slice(activityRace.length)) : [])]
+}
+
 /** Returns the id that Effect gives to a child of this workflow, or to an item of this queue. */
 const idOf = (kind: string, group: string, key: string) =>
   kind === "item"
@@ -56,19 +67,22 @@ export class WaitNames {
 
   add(label: string): void {
     const [kind, name] = partsOf(label)
-    const spellings = withPlainName(name)
-    if (kind === "race" && name.startsWith(activityRace))
-      spellings.push(...withPlainName(name.slice(activityRace.length)))
+    let spellings = givenNamesOf(label)
     if (kind === "child" || kind === "item") {
-      const slash = name.lastIndexOf("/")
-      this.groups.set(kind, (this.groups.get(kind) ?? new Set<string>()).add(name.slice(0, slash)))
-      spellings.push(name.slice(slash + 1))
+      const group = spellings[0]!
+      this.groups.set(kind, (this.groups.get(kind) ?? new Set<string>()).add(group))
+      spellings = [...withPlainName(name), name.slice(group.length + 1)]
     }
     for (const each of spellings) this.names.add(`${kind} ${each}`)
   }
 
   hasLabel(label: string): boolean {
     return this.names.has(waitNameOf(label))
+  }
+
+  /** Like `hasAny`, but hashes no key. Any child of the set matches a child, and any item an item. */
+  mayHaveAny(waitNames: ReadonlyArray<string>): boolean {
+    return waitNames.some((name) => this.names.has(name) || this.groups.has(splitLabel(name)[0]))
   }
 
   /**

@@ -14,8 +14,13 @@ export type Ref = readonly [workflow: string, id: string]
 
 export const isSameRef = (a: Ref | undefined, b: Ref): boolean => a?.[0] === b[0] && a[1] === b[1]
 
-/** An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. */
-export type Outcome = { readonly value: Schema.Json } | { readonly cause: ReadonlyArray<StoredReason> }
+/**
+ * An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. `members` is set
+ * if the Schema has a union without tags (`unionMembers.ts`).
+ */
+export type Outcome = ({ readonly value: Schema.Json } | { readonly cause: ReadonlyArray<StoredReason> }) & {
+  readonly members?: ReadonlyArray<string>
+}
 
 export type StoredReason = {
   readonly error?: Schema.Json
@@ -132,15 +137,20 @@ export interface Values {
   /**
    * Marks a step that may have taken effect, and has no outcome (`progress.ts`). It is `running`, is `waiting` inside its
    * code during a suspension, or was `interrupted`. Or it has `failed`, and that failure was not stored, or
-   * was reset.
+   * was reset. Or it has run to its end, and its outcome was `unstorable`.
    */
-  readonly started: "running" | "waiting" | "interrupted" | "failed"
+  readonly started: "running" | "waiting" | "interrupted" | "failed" | "unstorable"
   /**
-   * Only for `patched`: a run has paused in this wait, which has no other entry before its end. The name is the label
+   * Only for deploys: a run has paused in this wait, which has no other entry before its end. The name is the label
    * of a signal, a race, an item in another store, or a step that waits for data. A run that fails, or whose worker
-   * stops, adds further labels (`startedSteps.ts`).
+   * stops, adds further labels (`startedSteps.ts`), and so does a resume. For work that has begun inside a step, a race
+   * or a handler, the value says where (`Renames.ts`). Under `ofPayload`, it has the `members` of the payload.
    */
-  readonly awaited: null
+  readonly awaited: null | {
+    readonly phase?: string
+    readonly around?: ReadonlyArray<string>
+    readonly members?: ReadonlyArray<string>
+  }
   /** What `patched` has returned for the new step of this name. */
   readonly patch: false | TakenPatch
   /** A copy of an entry that a resume has reset, under its label (`bypassedPatches.ts`). */
@@ -152,7 +162,10 @@ export interface Values {
   readonly owned: Owned
   /** A child that this execution has started, but does not own, and so never stops. */
   readonly detached: Ref
-  /** The response to a signal, an interrupt or a resume that the function has sent outside a step (`commands.ts`). */
+  /**
+   * The response to a signal, an interrupt or a resume that the function has sent outside a step (`commands.ts`), or a
+   * result of `DurableDeferred.into` that its signal does not have (`into.ts`).
+   */
   readonly sent: Schema.Json
   /** The state of a compensation. The entry's name is the label of the work that it undoes. */
   readonly compensation: CompensationState
@@ -239,6 +252,9 @@ export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 
 /** Stands for the finalizers that belong to no step, in a list of work to compensate. */
 export const unnamedFinalizers: string = labelOf("finalizers", "")
+
+/** The name of the entry `awaited` that describes the payload. */
+export const ofPayload: string = labelOf("start", "")
 
 export const splitLabel = (label: string): readonly [Kind, name: string] => {
   const space = label.indexOf(" ")

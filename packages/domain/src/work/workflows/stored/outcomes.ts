@@ -11,11 +11,13 @@ import { CurrentStackFrame, type StackFrame } from "effect/References"
 import { sharedByCopies } from "../../../backend/copies.ts"
 import { onRealTimers } from "../../../backend/time/hostClock.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
+import { errorWithoutSecrets, typedErrorWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { causesOf, isSqlOutage, isSqlRefusal } from "../../../stm/client/sqlOutages.ts"
 import { despiteErrors } from "../../../stm/context/outageRetries.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { Outcome, StoredReason } from "./entries.ts"
+import { memberDecoder, membersOf } from "./unionMembers.ts"
 import { frameOf, framesOf, withFrames } from "../../../stm/interop/stackFrames.ts"
 import { readableEncoder } from "../../../data/schema/codec/readBack.ts"
 
@@ -27,7 +29,9 @@ export interface Schemas {
 
 interface Codec {
   readonly encode: (value: unknown) => Effect.Effect<Schema.Json, Schema.SchemaError>
-  readonly decode: (json: unknown) => Effect.Effect<any, Schema.SchemaError>
+  readonly decode: (json: unknown, members?: Outcome["members"]) => Effect.Effect<any, Schema.SchemaError>
+  /** What an outcome stores beside a value of this Schema. */
+  readonly label: Pick<Outcome, "members">
 }
 
 const codecs = new WeakMap<Schema.Constraint, Codec>()
@@ -39,15 +43,29 @@ export const jsonCodec = (schema: Schema.Constraint): Codec => {
     const given = schema as Schema.Codec<unknown, unknown>
     // Most steps and all sleeps have no result. `JsonCodec.of` stores that as a plain `null`.
     const json = given.ast._tag === "Void" ? JsonCodec.of(given) : JsonCodec.stored(given)
-    const [encode, decode] = [readableEncoder(given, json), Schema.decodeUnknownEffect(json)]
-    codecs.set(schema, (codec = { encode: (it) => onRealTimers(encode(it)), decode: (it) => onRealTimers(decode(it)) }))
+    const [encode, decode] = [readableEncoder(given, json), memberDecoder(given.ast, json)]
+    const members = membersOf(given.ast)
+    codec = {
+      encode: (it) => onRealTimers(encode(it)),
+      decode: (it, stored) => onRealTimers(decode(it, stored)),
+      label: members.length > 0 ? { members } : {}
+    }
+    codecs.set(schema, codec)
   }
   return codec
 }
 
 export const defects: Codec = jsonCodec(Schema.Defect())
 
-const encodeDefect = (defect: unknown) => Effect.map(Effect.orDie(defects.encode(defect)), (json) => ({ defect: json }))
+export const encodeDefect = (defect: unknown): Effect.Effect<{ readonly defect: Schema.Json }> =>
+  Effect.map(Effect.orDie(defects.encode(errorWithoutSecrets(defect))), (json) => ({ defect: json }))
+
+/**
+ * The function acts on the stored error of a step. So a plain object counts as the application's data here, as it does
+ * in a field, and keeps its fields even if its Schema is `Unknown`.
+ */
+const withoutSecrets = (schema: Schema.Constraint, value: unknown): unknown =>
+  typedErrorWithoutSecrets(Schema.Struct({ value: schema }), { value }).value
 
 const encodeFrames = (reason: Cause.Reason<unknown>): StoredReason => {
   const frames = reason._tag === "Interrupt" ? [] : framesOf(frameOf(reason))
@@ -72,17 +90,18 @@ const restoreFrames = (
 
 /** An error that does not match its Schema is stored as a defect. Dies if a value does not match. */
 export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>): Effect.Effect<Outcome> => {
-  if (Exit.isSuccess(exit))
-    return Effect.map(Effect.orDie(jsonCodec(schemas.successSchema).encode(exit.value)), (value) => ({ value }))
+  const { encode, label } = jsonCodec(Exit.isSuccess(exit) ? schemas.successSchema : schemas.errorSchema)
+  if (Exit.isSuccess(exit)) return Effect.map(Effect.orDie(encode(exit.value)), (value) => ({ value, ...label }))
   const reasons = Effect.forEach(exit.cause.reasons, (reason): Effect.Effect<{}> => {
     if (reason._tag !== "Fail") return reason._tag === "Die" ? encodeDefect(reason.defect) : Effect.succeed({})
-    return Effect.matchEffect(jsonCodec(schemas.errorSchema).encode(reason.error), {
+    return Effect.matchEffect(encode(withoutSecrets(schemas.errorSchema, reason.error)), {
       onSuccess: (error) => Effect.succeed({ error }),
       onFailure: () => encodeDefect(reason.error)
     })
   })
   return Effect.map(reasons, (all) => ({
-    cause: exit.cause.reasons.map((reason, index) => ({ ...all[index], ...encodeFrames(reason) }))
+    cause: exit.cause.reasons.map((reason, index) => ({ ...all[index], ...encodeFrames(reason) })),
+    ...label
   }))
 }
 
@@ -93,8 +112,10 @@ export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>):
  */
 const storedErrors = sharedByCopies("storedErrors", () => new WeakSet<object>())
 
-const decodeError = (codec: Codec, json: unknown) =>
-  Effect.tap(codec.decode(json), (error) => Effect.sync(() => Predicate.isObject(error) && storedErrors.add(error)))
+const decodeError = (codec: Codec, json: unknown, members?: Outcome["members"]) =>
+  Effect.tap(codec.decode(json, members), (error) =>
+    Effect.sync(() => Predicate.isObject(error) && storedErrors.add(error))
+  )
 
 export const decodeExit = (
   schemas: Schemas,
@@ -102,10 +123,14 @@ export const decodeExit = (
 ): Effect.Effect<Exit.Exit<any, any>, Schema.SchemaError> => {
   // The cast is right, because only `encodeExit` makes what is stored as an outcome.
   const outcome = json as Outcome
-  if ("value" in outcome) return Effect.map(jsonCodec(schemas.successSchema).decode(outcome.value), Exit.succeed)
+  if ("value" in outcome)
+    return Effect.map(jsonCodec(schemas.successSchema).decode(outcome.value, outcome.members), Exit.succeed)
   const reasons = Effect.forEach(outcome.cause, (reason): Effect.Effect<Cause.Reason<unknown>, Schema.SchemaError> => {
     if ("error" in reason)
-      return Effect.map(decodeError(jsonCodec(schemas.errorSchema), reason.error), Cause.makeFailReason)
+      return Effect.map(
+        decodeError(jsonCodec(schemas.errorSchema), reason.error, outcome.members),
+        Cause.makeFailReason
+      )
     if ("defect" in reason) return Effect.map(decodeError(defects, reason.defect), Cause.makeDieReason)
     return Effect.succeed(Cause.makeInterruptReason())
   })

@@ -177,7 +177,10 @@ export const timelineOf = (journal: Stored, waitsFor: ReadonlyArray<string>, sin
     const times = { startMillis: at - took, endMillis: at }
     if (kind === "step") return stepEvent(name, { ...times, ...resultOf(value) })
     if (kind === "started" && value !== "failed" && !finished.has(name))
-      return stepEvent(name, { outcome: value === "interrupted" ? "interrupted" : "waiting", startMillis: at })
+      return stepEvent(name, {
+        outcome: value === "running" || value === "waiting" ? "waiting" : "interrupted",
+        startMillis: at
+      })
     if (kind === "clock")
       return { kind: "sleep", name: sleepName(name), outcome: takeWait(name), ...times, endMillis: Number(value) }
     if (kind === "signal" && !name.startsWith(childPrefix)) {

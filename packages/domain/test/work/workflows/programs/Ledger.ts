@@ -8,6 +8,8 @@ import * as DSet from "../../../../src/data/collections/DSet.ts"
 export type What =
   // `runs`: a run begins, and the value is its payload. `differs`: a run reaches a node that a deploy has changed.
   | ("runs" | "differs")
+  // A run has stalled, because it has taken a step for a renamed one.
+  | "suspects"
   // A run enters a node of the program, or leaves it by a result, an error or an interruption.
   | ("enters" | "returns" | "throws" | "stops")
   // A run has acquired a lock.

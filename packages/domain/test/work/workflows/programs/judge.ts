@@ -15,7 +15,10 @@ export const judge = async (scenario: Scenario): Promise<ReadonlyArray<Fault>> =
     (isCalm || scenario.incidents.some(({ kind }) => kind === "stop")) &&
     !scenario.incidents.some(({ change }) => change)
   const events = await simulate(scenario)
+  const isUnchanged = scenario.incidents.every(({ change }) => change === undefined)
+  const suspicions = isUnchanged ? events.filter(({ what }) => what === "suspects") : []
   return [
+    ...suspicions.map(({ value }) => ({ law: "unchanged code and patches never look like a rename", detail: value! })),
     ...faultsOf(events, isCalm ? 600 : Infinity, hasGrace),
     ...exceededLimits(scenario, events),
     ...(scenario.cutsOff ? replacedSteps(events) : [])

@@ -5,7 +5,8 @@
  * The first decision that applies wins. Each has its own file, which you can read without the others:
  * 1. `replay.ts`: repeat what earlier runs have recorded, in the same order.
  * 2. `cancellation.ts`: stop the work of fibers that were interrupted, such as the losers of a race.
- * 3. `delivery.ts`: pass an available outcome to the fiber that waits for it.
+ * 3. `delivery.ts`: pass an available outcome to the fiber that waits for it. Before signals, `stallAtRename.ts` stops
+ *    the run if a deploy may have renamed finished work.
  * 4. `interruptExecution.ts`: if the execution was interrupted, let its steps finish, and interrupt the workflow.
  * 5. `startWork.ts`: start steps, children and queued items.
  * 6. `waitOrSuspend.ts`: wait in this process, or suspend.
@@ -19,6 +20,7 @@ import { drain } from "./drain.ts"
 import { interruptExecution } from "./interruptExecution.ts"
 import type { Decision } from "./Decision.ts"
 import { catchUpWithHistory, replayNextEvent, unrecordedWaits } from "./replay.ts"
+import { stallAtRename } from "./stallAtRename.ts"
 import { startWork } from "./startWork.ts"
 import { waitOrSuspend } from "./waitOrSuspend.ts"
 
@@ -30,6 +32,7 @@ const firstDecision = (run: WorkflowRun): Decision => {
     catchUpWithHistory(run, waits) ??
     cancelWaits(run, waits, true) ??
     deliverStepOutcome(run, waits, true) ??
+    stallAtRename(run, waits) ??
     deliverSignal(run, waits) ??
     checkInbox(run, waits) ??
     interruptExecution(run, waits) ??

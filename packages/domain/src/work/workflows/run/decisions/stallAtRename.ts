@@ -1,0 +1,39 @@
+/**
+ * Holds back a wait that may be finished work under a new name (`Renames.ts`), and stalls the execution once nothing can
+ * clear that doubt. A stall stores nothing, and needs no operator: a worker with other code continues the execution.
+ */
+import { hasFault, isCancelled, type Wait } from "../Wait.ts"
+import type { WorkflowRun } from "../WorkflowRun.ts"
+import { fiberWaitMillis, waitsInMemory } from "./blockedFibers.ts"
+import { type Decision, waitUntil } from "./Decision.ts"
+import { deliverSignal } from "./delivery.ts"
+import { startWork } from "./startWork.ts"
+import { canStart, outcomeOf } from "./waitStatus.ts"
+
+const isRenamed = (run: WorkflowRun, wait: Wait): boolean =>
+  run.renames.oldNamesOf(wait).length > 0 &&
+  (wait.work ? canStart(run, wait) : !isCancelled(wait) && outcomeOf(run, wait) === undefined)
+
+/** Whether the code of a step is running, as opposed to waiting for a nested step, which may be held back. */
+const isWorking = (run: WorkflowRun, wait: Wait): boolean => {
+  const { _tag } = wait.state
+  return _tag === "running"
+    ? wait.innerWaits === 0 || waitsInMemory(run, wait)
+    : _tag === "committing" || _tag === "aborting"
+}
+
+export const stallAtRename = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
+  const wait = waits.find((each) => isRenamed(run, each))
+  if (wait === undefined) return undefined
+  // Other steps finish first. A stall would cut them off, and their code may claim the work.
+  if (startWork(run, waits) || [...run.waits.values()].some((it) => hasFault(it) || isWorking(run, it)))
+    return undefined
+  // A deadline of the function must not pass now. It would win its race only because the other side is held back.
+  const known = waits.filter(({ coroutine, label }) => coroutine.step !== undefined || run.history.wasDelivered(label))
+  const absent = run.coroutines.absent()
+  const millis = absent.some(({ blockedOn }) => blockedOn === undefined) ? run.shared.settleMillis : fiberWaitMillis
+  return (
+    deliverSignal(run, known) ??
+    (absent.length > 0 ? waitUntil(run, run.lastEventMillis + millis) : undefined) ?? { _tag: "stallAtRename", wait }
+  )
+}
