@@ -11,7 +11,7 @@ const occurrences: ReadonlyArray<{ readonly files: RegExp; readonly before: RegE
   { files: manifests, before: /"@weft\/[\w-]+": "/ },
   { files: /\/backend\/copies\.ts$/, before: /weftVersion: string = "/ },
   { files: /^deploy\//, before: /\bweft:/ },
-  { files: /^docs\//, before: /dist\/weft-\w+-/ }
+  { files: /^docs\//, before: /\/weft-([a-z]+-)?/ }
 ]
 
 /** Returns the file with `version` in place of Weft's. Throws for a prerelease, which the workflow can't publish. */

@@ -1,4 +1,4 @@
-/** Tests `withVersion`, which sets Weft's version in a file, and the assumptions of the release workflow. */
+/** Tests `withVersion`, which sets Weft's version in a file, and what the release workflow and the root package assume. */
 import { expect, it } from "vitest"
 import { weftVersion } from "@weft/domain/internal/copies"
 import { type Source, sources } from "../../scripts/files.ts"
@@ -7,6 +7,10 @@ import { withVersion } from "../../scripts/release/version.ts"
 const all = sources()
 const fileAt = (path: string): Source => all.find((source) => source.path === path)!
 const pathsOf = (files: ReadonlyArray<Source>) => files.map(({ path }) => path)
+const manifests = all
+  .filter(({ path }) => /^packages\/\w+\/package\.json$/.test(path))
+  .map(({ text }) => JSON.parse(text))
+const rootManifest = JSON.parse(fileAt("package.json").text)
 
 it("every file has the current weftVersion, and the changelog has a section for it", () => {
   expect(pathsOf(all.filter((source) => withVersion(source, weftVersion).text !== source.text))).toEqual([])
@@ -27,7 +31,7 @@ it("in the lock file, only Weft's packages get the new version", () => {
   const expected = JSON.parse(text, (key, value) =>
     key.startsWith("@weft/") && value === weftVersion ? "98.76.54" : value
   )
-  const workspaces = Object.keys(lock.packages).filter((path) => !path.includes("node_modules/"))
+  const workspaces = Object.keys(lock.packages).filter((path) => !/node_modules\/|^dist\//.test(path))
   for (const entry of [expected, ...workspaces.map((path) => expected.packages[path])]) entry.version = "98.76.54"
   expect(JSON.parse(withVersion({ path: "package-lock.json", text }, "98.76.54").text)).toEqual(expected)
 })
@@ -39,11 +43,40 @@ it.each(["", "v1.2.3", "1.2", "1.02.3", "1.2.3-rc.1"])("refuses the version %j",
 it("the workflow publishes every package, each after its dependencies", () => {
   const [, names] = /for name in (.+); do/.exec(fileAt(".github/workflows/release.yaml").text)!
   const order = names!.split(" ").map((name) => `@weft/${name}`)
-  const manifests = all
-    .filter(({ path }) => /^packages\/\w+\/package\.json$/.test(path))
-    .map(({ text }) => JSON.parse(text))
   expect(order.toSorted()).toEqual(manifests.map(({ name }) => name))
   for (const { dependencies = {}, name } of manifests) {
     expect(order.slice(order.indexOf(name)).filter((later) => later in dependencies)).toEqual([])
   }
+})
+
+it("the root package bundles every package, and links to it under its own name", () => {
+  const bundled = manifests.map(({ name }) => name.replace("@weft/", "weft-"))
+  const links = Object.fromEntries(
+    bundled.flatMap((name, index) => [
+      [manifests[index].name, `file:node_modules/${name}`],
+      [name, `file:dist/bundled/${name}`]
+    ])
+  )
+  expect(rootManifest.bundleDependencies).toEqual(bundled)
+  expect(rootManifest.dependencies).toEqual(links)
+  expect(rootManifest.acceptDependencies).toEqual(Object.fromEntries(Object.keys(links).map((name) => [name, "*"])))
+  const { packages } = JSON.parse(fileAt("package-lock.json").text)
+  for (const name of bundled) expect(packages[`dist/bundled/${name}`]).toEqual({})
+})
+
+it("the root package asks for what its bundled packages need, because they lose their own dependencies", () => {
+  for (const { dependencies = {}, peerDependencies, peerDependenciesMeta } of manifests) {
+    expect(Object.keys(rootManifest.dependencies)).toEqual(expect.arrayContaining(Object.keys(dependencies)))
+    for (const [name, range] of Object.entries(peerDependencies)) {
+      const isOptional = name in peerDependenciesMeta
+      if (name.startsWith("@weft/") || (isOptional && range === "*")) continue
+      expect(rootManifest.peerDependencies[name], name).toBe(range)
+      expect(name in rootManifest.peerDependenciesMeta, name).toBe(isOptional)
+    }
+  }
+})
+
+it("the README installs Weft as the guide does, where a check tries it", () => {
+  const [line] = /^npm install .*\n/m.exec(fileAt("README.md").text)!
+  expect(fileAt("docs/guide/install.md").text).toContain(line)
 })

@@ -1,4 +1,4 @@
-/** Runs `scripts/setup.mjs` in new clones, with an `npm` that only records its calls. */
+/** Runs `scripts/setup.mjs` and `prepare.mjs` in new clones, with an `npm` that only records its calls. */
 import { spawnSync } from "node:child_process"
 import {
   copyFileSync,
@@ -24,7 +24,8 @@ const clone = (npm: string): string => {
   const folder = realpathSync(mkdtempSync(join(tmpdir(), "weft-setup-")))
   folders.push(folder)
   mkdirSync(join(folder, "scripts"))
-  copyFileSync(join(root, "scripts", "setup.mjs"), join(folder, "scripts", "setup.mjs"))
+  for (const name of ["setup.mjs", "prepare.mjs"])
+    copyFileSync(join(root, "scripts", name), join(folder, "scripts", name))
   writeFileSync(join(folder, "package-lock.json"), "{}")
   writeFileSync(join(folder, "npm.cjs"), npm)
   setAge(folder, "package-lock.json", 60)
@@ -43,14 +44,16 @@ const installedAt = (folder: string, secondsAgo: number): void => {
 }
 
 /** The clone is also the home folder, so the script sees no Node of this machine except those on `path`. */
-const run = (folder: string, path = [dirname(process.execPath)]) => {
+const run = (folder: string, path = [dirname(process.execPath)], script = "setup.mjs", variables = {}) => {
   const env = {
+    ...variables,
     HOME: folder,
     PATH: path.join(delimiter),
     npm_execpath: join(folder, "npm.cjs"),
     npm_node_execpath: process.execPath
   }
-  const { status, stderr, stdout } = spawnSync(process.execPath, [join(folder, "scripts", "setup.mjs")], {
+  const { status, stderr, stdout } = spawnSync(process.execPath, [join(folder, "scripts", script)], {
+    cwd: folder,
     encoding: "utf8",
     env
   })
@@ -131,5 +134,31 @@ describe("setup with a Node that is too old", () => {
     const { output, status } = run(folder, [program(join(folder, "old/node"), "echo v20.20.2")])
     assert.strictEqual(status, 1)
     assert.match(output, /micromamba could not install .*\nInstall Node 24 .*\n$/)
+  })
+})
+
+describe("prepare", () => {
+  /** Like npm, the fake runs `prepare` after it has installed. The build prints a word, and fails with code 5. */
+  const prepare = (resolved: (folder: string) => string | undefined) => {
+    const folder = clone(`${installs}import("./scripts/prepare.mjs")`)
+    mkdirSync(join(folder, "scripts/release"))
+    writeFileSync(join(folder, "scripts/release/bundled.ts"), `console.log("BUILD"); process.exit(5)`)
+    const { output, status } = run(folder, undefined, "prepare.mjs", { npm_package_resolved: resolved(folder) })
+    return { status, builds: output.split("BUILD").length - 1, isInstalled: existsSync(join(folder, "asked.txt")) }
+  }
+
+  // npx links the clone into its cache, and then sets the variable to "null".
+  it.each([undefined, "null"])("builds nothing in a clone, where npm_package_resolved is %s", (resolved) => {
+    assert.deepStrictEqual(
+      prepare(() => resolved),
+      { status: 0, builds: 0, isInstalled: true }
+    )
+  })
+
+  it("installs and builds once when npm packs the clone, and fails if the build does", () => {
+    assert.deepStrictEqual(
+      prepare((folder) => folder),
+      { status: 5, builds: 1, isInstalled: true }
+    )
   })
 })
