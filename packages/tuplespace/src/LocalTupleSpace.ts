@@ -7,7 +7,7 @@ import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import { constVoid, identity } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
@@ -20,6 +20,7 @@ import {
   type DeliveryEnd,
   deliveryEndOf,
   isInEffectTx,
+  extendBudget,
   isPauseNear,
   type Redelivery,
   redeliveryOf,
@@ -450,13 +451,12 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       if (result !== undefined) done(result)
       else resume = () => done(result!)
     })
-    return Effect.onExit(wait, (exit) =>
-      Effect.sync(() => {
-        this.table.cancel(waiter)
-        this.setTimer()
-        if (Exit.isFailure(exit) && isTake && delivered !== undefined) this.undoTake(delivered)
-      })
-    )
+    return Effect.onExitPrimitive(wait, (exit): undefined => {
+      extendBudget(Fiber.getCurrent()!)
+      this.table.cancel(waiter)
+      this.setTimer()
+      if (Exit.isFailure(exit) && isTake && delivered !== undefined) this.undoTake(delivered)
+    })
   }
 
   private matchAll<A>(

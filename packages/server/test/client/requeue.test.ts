@@ -43,6 +43,9 @@ it.each([
       yield* Fiber.interrupt(poll)
       expect(yield* local(desk.inbox.values())).toEqual(left)
       expect(logged).toEqual(warnings)
+      // The client keeps trying after its `timeout`.
+      link.isDown = link.losesResponses = false
+      expect(yield* local(desk.inbox.take)).toBe(7)
     })
   )
 )

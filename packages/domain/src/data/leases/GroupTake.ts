@@ -30,6 +30,7 @@ import { isUnderLock } from "../../stm/fences/ambientFences.ts"
 import type { Engine } from "../../stm/engine/Engine.ts"
 import type { StoreKey, StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
+import { extendBudget } from "../../stm/kernel/withoutYield.ts"
 import { InWorkflow } from "../../stm/context/inWorkflow.ts"
 import { oncePerAttempt } from "../../stm/operations/oncePerAttempt.ts"
 import { isInTransaction } from "../../stm/run/runTransaction.ts"
@@ -107,6 +108,7 @@ export class GroupTake<A> {
         }
         const queued = this.waitInQueue(source, () => void (this.isTaking = isFirst = true))
         return Effect.flatMap(source.restore?.(queued) ?? queued, (result) => {
+          extendBudget(fiber)
           if (result !== "first") return Exit.succeed(result)
           isFirst = true
           return this.takeForAll(source)

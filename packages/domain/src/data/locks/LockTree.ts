@@ -74,15 +74,14 @@ export interface Hold<out R = never> {
   /**
    * Fencing token, greater than that of every lock that this one waited for. Pass it to resources outside of Weft and
    * check it there with a `FenceVerifier`: then a paused process that has lost its lock can't do harm. For
-   * another `Store`, keep the greatest token there, and compare it in the transaction that writes.
+   * a different store, keep the greatest token there, and compare it in the transaction that writes.
    */
   readonly token: number
   /**
-   * Runs work under the lock. Its transactions in the lock's own `Store` check that the lock is still held, and losing
-   * the lock interrupts it. Another `Store` is not checked, and neither is work in the scope that runs without `guard`.
-   * Fails with `LockLost` after the release.
+   * Runs work under the lock, as `withLock` does: losing the lock interrupts the work, and fails this call. Fails with
+   * `LockLost` after the release.
    *
-   * - Conflicts: a transaction of the lock's `Store` can't commit once the lock is lost.
+   * - Conflicts: a transaction in the lock's store can't commit once the lock is lost.
    * - Cost: 1 more read in each transaction of the work.
    */
   readonly guard: <A, E, R2>(self: Effect.Effect<A, E, R2> & NoPromise<A>) => Effect.Effect<A, E | LockError, R | R2>
@@ -149,10 +148,9 @@ export interface AnyLock<out R = never> {
    * a lock of its own caller fails with `AlreadyHeld`. Fibers that were forked under a lock count as the same caller.
    * Returns the result of the work.
    *
-   * The lock fences the effects that inherit the work's context: their transactions in the lock's own `Store` can't
-   * commit once the lock is lost. For a client's lock, that holds for calls over its connection. `runtime.runPromise`
-   * starts with another context, so use `Effect.runPromiseWith` in async code. A write through another `Store` or client
-   * can still commit, even on the same data. Protect it with the `token` of `scoped`.
+   * The lock fences the work, its fibers and its async code: once the lock is lost, they can't write to the lock's store,
+   * through any `Store` or client. No commit in a different store can check the lock, so protect those with the `token`
+   * of `scoped`.
    *
    * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: waits for earlier requests that exclude this one, whether they hold or wait.
@@ -198,9 +196,12 @@ export interface AnyLock<out R = never> {
    * Holds the lock until the scope closes. For `AlreadyHeld` and `Deadlock`, it counts as held by the fiber that took
    * it, while that fiber runs in this scope.
    *
+   * The lock fences that fiber, and all work that it starts afterwards. After a loss, their writes to the lock's store
+   * fail with `InvalidInput`, until the scope closes or `guard` has reported the loss. Only `guard` interrupts the work.
+   *
    * - Errors: `LockError` (`LockLost`, `Deadlock`, `AlreadyHeld`, `LockTimeout`). `Overloaded` beyond `maxWaiters`.
    * - Conflicts: as `withLock`.
-   * - Cost: as `withLock`. Only work under `guard` has the extra read.
+   * - Cost: as `withLock`. Outside of `guard`, only a transaction that writes has the extra read.
    */
   readonly scoped: Effect.Effect<Hold<R>, LockError | StoreError, R | Scope.Scope>
 }

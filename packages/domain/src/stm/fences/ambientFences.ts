@@ -18,17 +18,17 @@ import * as Scope from "effect/Scope"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { inherited, setInherited } from "../interop/asyncContext.ts"
+import { endMark, inherited, type Mark, setInherited, withMark } from "../interop/asyncContext.ts"
 import { type Fence, Fences, fencesIn } from "./LockFences.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 /** One use of a lock: a scope that holds it, or a run of its guard. */
-export interface AmbientFence {
+export interface AmbientFence extends Mark {
+  readonly kind: "lock"
   readonly fence: Fence
   /** Orders all ambient fences by their age. */
   readonly number: number
-  isOver: boolean
 }
 
 const state = /* @__PURE__ */ sharedByCopies("ambientFences", () => ({
@@ -44,15 +44,16 @@ const LastIgnored = Context.Reference<number>("@weft/domain/LastIgnoredFence", {
 
 const none: ReadonlyArray<Fence> = []
 
-// The cast is right, because only this file adds to the list.
-const inheritedFences = inherited as () => ReadonlyArray<AmbientFence>
+const isLock = (mark: Mark): mark is AmbientFence => mark.kind === "lock"
 
 const mayHaveAny = (): boolean => state.scopedCount > 0 || inherited().length > 0
 
-export const makeAmbient = (fence: Fence): AmbientFence => ({ fence, number: ++state.lastNumber, isOver: false })
-
-const enter = (ambient: AmbientFence): void =>
-  setInherited([...inheritedFences().filter(({ isOver }) => !isOver), ambient])
+export const makeAmbient = (fence: Fence): AmbientFence => ({
+  kind: "lock",
+  fence,
+  number: ++state.lastNumber,
+  isOver: false
+})
 
 /**
  * Yields `work` under a fence, for a race. A race starts each side as soon as its iterator has yielded it, so only the
@@ -60,7 +61,7 @@ const enter = (ambient: AmbientFence): void =>
  */
 export function* startedUnder<A>(ambient: AmbientFence, work: A): Iterable<A> {
   const before = inherited()
-  enter(ambient)
+  setInherited(withMark(ambient))
   try {
     yield work
   } finally {
@@ -78,9 +79,9 @@ export const fenceUntilClosed = (ambient: AmbientFence): Effect.Effect<void, nev
       const locks = state.byScope.get(scope) ?? new Map()
       state.byScope.set(scope, locks.set(ambient, fiber))
       state.scopedCount++
-      enter(ambient)
+      setInherited(withMark(ambient))
       const end = () => {
-        ambient.isOver = true
+        endMark(ambient)
         locks.delete(ambient)
         state.scopedCount--
       }
@@ -102,7 +103,7 @@ export const ambientFencesOf = (fiber: AnyFiber): ReadonlyArray<Fence> => {
   if (!mayHaveAny()) return none
   const [explicit, lastIgnored] = [fencesIn(fiber.context), fiber.getRef(LastIgnored)]
   const found = new Set<Fence>()
-  for (const { fence, isOver, number } of [...inheritedFences(), ...ofScope(fiber)])
+  for (const { fence, isOver, number } of [...inherited().filter(isLock), ...ofScope(fiber)])
     if (!isOver && number > lastIgnored && !explicit.includes(fence)) found.add(fence)
   const all = [...explicit, ...found]
   // A program that has lost a lock may take it again.

@@ -1,6 +1,6 @@
 /**
  * Passes a list from a fiber to all work that it starts, even through promises and `runPromise`, which lose Effect's
- * context. `fences/ambientFences.ts` keeps locks in it.
+ * context. Its *marks* are locks (`fences/ambientFences.ts`) and open transactions of SQL clients (`strayWrites.ts`).
  *
  * The list is in Node's `AsyncLocalStorage`, which Effect restores whenever it resumes a fiber. The storage is made at
  * the first use, because before Node 24 it slows down all promises. A browser has none, so its list stays empty.
@@ -10,7 +10,13 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { sharedByCopies } from "../../backend/copies.ts"
 
-export type Inherited = ReadonlyArray<object>
+export interface Mark {
+  readonly kind: "lock" | "sqlTransaction"
+  /** Set by `endMark`. */
+  isOver: boolean
+}
+
+type Inherited = ReadonlyArray<Mark>
 
 interface Storage {
   getStore(): Inherited | undefined
@@ -20,7 +26,9 @@ interface Storage {
 
 const state = /* @__PURE__ */ sharedByCopies("asyncContext", () => ({
   storage: undefined as Storage | undefined,
-  nothing: [] as Inherited
+  nothing: [] as Inherited,
+  /** The number of marks that are not over. While there is none, no transaction looks at the storage. */
+  markCount: 0
 }))
 
 const makeStorage = (): Storage | undefined => {
@@ -29,13 +37,34 @@ const makeStorage = (): Storage | undefined => {
 }
 
 /** Returns the list of the code that is running. */
-export const inherited = (): Inherited => state.storage?.getStore() ?? state.nothing
+export const inherited = (): Inherited =>
+  (state.markCount === 0 ? undefined : state.storage?.getStore()) ?? state.nothing
 
 /**
  * Replaces the list of the running code, and of all that it starts. A fiber that has not yielded yet shares the list
  * with the code that has started it.
  */
 export const setInherited = (list: Inherited): void => (state.storage ??= makeStorage())?.enterWith(list)
+
+/** Returns the present list with a further mark, and without those that are over. */
+export const withMark = (mark: Mark): Inherited => {
+  const before = inherited()
+  state.markCount++
+  return before.length === 0 ? [mark] : [...before.filter(({ isOver }) => !isOver), mark]
+}
+
+/** Ends a mark that `withMark` has added. */
+export const endMark = (mark: Mark): void => {
+  if (!mark.isOver) state.markCount--
+  mark.isOver = true
+}
+
+/** Calls a function with a further mark, which all that it starts inherits. */
+export const callWithMark = <A, B>(mark: Mark, f: (argument: A) => B, argument: A): B => {
+  const storage = (state.storage ??= makeStorage())
+  const list = withMark(mark)
+  return storage === undefined ? f(argument) : storage.run(list, f, argument)
+}
 
 /**
  * Like `Effect.runForkWith`, for a fiber that serves many callers. It gets `list`, and not the list of whichever caller
@@ -44,5 +73,5 @@ export const setInherited = (list: Inherited): void => (state.storage ??= makeSt
 export const runSharedWith = <R>(context: Context.Context<R>, list = state.nothing) => {
   const run = Effect.runForkWith(context)
   return <A, E>(effect: Effect.Effect<A, E, R>): Fiber.Fiber<A, E> =>
-    inherited() === list ? run(effect) : state.storage!.run(list, run<A, E>, effect)
+    state.markCount === 0 || inherited() === list ? run(effect) : state.storage!.run(list, run<A, E>, effect)
 }

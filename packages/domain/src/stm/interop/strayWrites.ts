@@ -10,19 +10,45 @@ import * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
+import { callWithMark, endMark, inherited, type Mark } from "./asyncContext.ts"
 import { CurrentSqlTransaction } from "./CurrentSqlTransaction.ts"
 import { withoutEffectTx } from "./effectTx.ts"
+
+const HidesClientTransactions = Context.Reference<boolean>("@weft/domain/HidesClientTransactions", {
+  defaultValue: () => false
+})
+
+/** Wraps the callback of a transaction of a SQL client such as Drizzle, so that the work which it starts is recognized. */
+export const inClientTransaction =
+  <T, A>(body: (tx: T) => PromiseLike<A>) =>
+  async (tx: T): Promise<A> => {
+    const mark: Mark = { kind: "sqlTransaction", isOver: false }
+    try {
+      // Drizzle and Prisma begin a query only in its `then`, which must have the mark, too.
+      return await callWithMark(mark, async () => await body(tx), undefined)
+    } finally {
+      endMark(mark)
+    }
+  }
+
+const isOpenTransaction = ({ isOver, kind }: Mark): boolean => kind === "sqlTransaction" && !isOver
+
+/** Whether the running code was started by a callback of `inClientTransaction` that has not ended. */
+export const isInClientTransaction = (context: Context.Context<never>): boolean =>
+  inherited().some(isOpenTransaction) && !Context.get(context, HidesClientTransactions)
 
 /**
  * Hides the SQL transaction and the `Effect.tx` around an effect, so that the effect's writes are allowed to outlast
  * their rollback. A transaction that the effect itself begins is not hidden.
  */
-export const hideForeignTransactions = <R>(context: Context.Context<R>): Context.Context<R> =>
-  withoutEffectTx(
-    Context.getOrUndefined(context, CurrentSqlTransaction) === undefined
-      ? context
-      : Context.add(context, CurrentSqlTransaction, undefined)
+export const hideForeignTransactions = <R>(context: Context.Context<R>): Context.Context<R> => {
+  const hidden = isInClientTransaction(context) ? Context.add(context, HidesClientTransactions, true) : context
+  return withoutEffectTx(
+    Context.getOrUndefined(hidden, CurrentSqlTransaction) === undefined
+      ? hidden
+      : Context.add(hidden, CurrentSqlTransaction, undefined)
   )
+}
 
 /**
  * Lets an effect write inside a SQL transaction. For bookkeeping that should stay after a rollback, such as the

@@ -14,7 +14,7 @@ import type { Attempt } from "../kernel/Attempt.ts"
 import { conflictOn, tooOld } from "../kernel/AbortReason.ts"
 import { committed, type Committer } from "../kernel/EngineParts.ts"
 import { mayCommit, restartsAfter } from "../kernel/Participant.ts"
-import { isPauseNear } from "../kernel/withoutYield.ts"
+import { afterYield, isPauseNear } from "../kernel/withoutYield.ts"
 
 const none: ReadonlyArray<never> = []
 
@@ -80,7 +80,7 @@ export class SyncCommitter implements Committer {
     // could lose the items that the commit has taken, or skip the `onCommit` hooks. So if such a pause is near, the
     // fiber yields now, before the commit.
     if (isPauseNear(attempt.transaction.fiber) && (attempt.hooks !== undefined || itemsTakenBy(attempt) !== undefined))
-      return Effect.flatMap(Effect.yieldNow, () =>
+      return afterYield(attempt.transaction.fiber, () =>
         mayCommit(attempt, attempt.journal.hasWrites) ? this.commitNow(attempt) : Exit.succeed(false)
       )
     return this.commitNow(attempt)

@@ -7,7 +7,8 @@
 import * as Context from "effect/Context"
 import { invalidInput } from "../../backend/errors.ts"
 import { isInEffectTx, writeInEffectTx } from "../interop/effectTx.ts"
-import { refuseSharedWork } from "../interop/sharedWork.ts"
+import { waitBeforeWrite } from "../interop/foreignBatches.ts"
+import { IsOutside, refuseSharedWork } from "../interop/sharedWork.ts"
 import { writesData } from "../interop/strayWrites.ts"
 import { supervise, withGuards } from "../interop/supervisor.ts"
 import { engineIn } from "../engine/Engine.ts"
@@ -29,8 +30,11 @@ export const guard: Guard = {
   },
   refuseUse: refuseSharedWork,
   // A rollback of an `Effect.tx`, or of a SQL transaction that the attempt is not part of, would not undo the write.
-  refuseWrite: (fiber, { engine, journal, transaction }) => {
+  refuseWrite: (fiber, attempt) => {
+    const { engine, journal, transaction } = attempt
     const { context } = fiber
+    const wait = waitBeforeWrite(transaction.fiber)
+    if (wait !== undefined && !fiber.getRef(IsOutside) && writesData(journal)) attempt.suspend(wait)
     const error = isInEffectTx(transaction.context) ? writeInEffectTx() : engine.backend.external?.refuseWrite(context)
     if (error !== undefined) return writesData(journal) ? error : undefined
     const inWorkflow = fiber.getRef(InWorkflow)

@@ -12,7 +12,7 @@ import { inMillis } from "../../backend/input/durations.ts"
 import type { Tally } from "../reports/Tally.ts"
 import { TransactionTimeout } from "../contention/TxError.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
-import { withoutYield } from "../kernel/withoutYield.ts"
+import { withFullBudget, withoutYield } from "../kernel/withoutYield.ts"
 import type { LastWait } from "../contention/LastWait.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
@@ -57,7 +57,7 @@ const interruptAfter = (
         if (syncExit !== undefined) return syncExit
         const timedOut = Effect.flatMap(Effect.sleep(timeout), () => Effect.succeed(undefined))
         return Effect.flatMap(
-          Effect.onInterrupt(restore(Effect.raceFirst(Fiber.await(fiber), timedOut)), () =>
+          Effect.onInterrupt(restore(withFullBudget(Effect.raceFirst(Fiber.await(fiber), timedOut))), () =>
             Effect.andThen(Fiber.interrupt(fiber), onAbandoned)
           ),
           (exit): AnyEffect => {

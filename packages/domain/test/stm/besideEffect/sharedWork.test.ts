@@ -129,6 +129,43 @@ describe.each(storeKinds)("a batch %s", (storeKind) => {
     })
   )
 
+  it("that a caller outside has begun writes nothing for a transaction", () =>
+    runOn(storeKind, function* () {
+      // Each takes two seconds, so they run together.
+      const refused = Effect.fnUntraced(function* (work: Work) {
+        const write = ask(plainResolver(work))
+        const ends = yield* Effect.all([endOf(write), endOf(Tx.transact(write))], together)
+        expect(ends[1]).toMatch(/SharedWorkInTransaction.*Tx.resolver/)
+      })
+      const write = Effect.as(stock.set(0), 0)
+      yield* Effect.forEach([write, Tx.transact(write), forks["forkChild"]!(write)], refused, together)
+      expect(yield* stock.get).toBe(100)
+    }))
+
+  it("may write beside transactions that wait for another resolver, and for them with Tx.outside or Tx.resolver", () =>
+    runOn(storeKind, function* () {
+      const write = Effect.as(
+        stock.update((left) => left - 1),
+        0
+      )
+      const slow = ask(plainResolver(Effect.as(Effect.sleep(20), 0)))
+      yield* Effect.all([slow, Tx.transact(slow), Tx.transact(slow), ask(plainResolver(write))], together)
+      for (const mixed of [ask(plainResolver(Tx.outside(write))), ask(Tx.resolver(plainResolver(write)))])
+        yield* Effect.all([mixed, Tx.transact(mixed)], together)
+      expect(yield* stock.get).toBe(96)
+    }))
+
+  it("does not wait for a transaction that is blocked in its own batch, in one of Tx.resolver, or in no request", () =>
+    runOn(storeKind, function* () {
+      const isWritten = yield* Deferred.make<number, unknown>()
+      const stuck = Effect.orDie(Deferred.await(isWritten))
+      const wrapped = ask(Tx.resolver(plainResolver(stuck)))
+      const waiting = [wrapped, ...[ask(plainResolver(stuck)), wrapped, stuck].map((each) => Tx.transact(each))]
+      const write = ask(plainResolver(Effect.as(stock.set(1), 1)))
+      yield* Effect.all([...waiting, Deferred.into(write, isWritten)], together)
+      expect(yield* stock.get).toBe(1)
+    }))
+
   it("may mix callers if its resolver uses Tx.outside, or does not use the store", () =>
     runOn(storeKind, function* () {
       for (const work of [Tx.outside(tax.get), Effect.succeed(19)]) {

@@ -21,7 +21,7 @@ const minYieldBudget = 4
 const stepsPerLongYield = 300
 const maxYieldMillis = 4
 
-/** The smallest `MaxOpsBeforeYield` with which an interrupted take loses no item (GUARANTEES.md). */
+/** The smallest `MaxOpsBeforeYield` that a take does not have to extend. */
 const fixedBudget = 128
 
 /**

@@ -1,8 +1,9 @@
 /**
  * Refuses a write to the store inside a *bare* transaction: a `sql.withTransaction` that is not part of
- * `PostgresTx.transact`. The store would commit on its own connection, and the write would stay after a rollback.
+ * `PostgresTx.transact`, or a transaction of a client such as Drizzle (`drivers/ownTransactions.ts`). The store would commit on its own connection, and the write would stay after a rollback.
  */
 import type { ExternalTransactions } from "@weft/domain/Backend"
+import { isInClientTransaction } from "@weft/domain/internal"
 import { CurrentSqlTransaction } from "@weft/domain/internal/CurrentSqlTransaction"
 import { invalidInput } from "@weft/domain/internal/errors"
 import * as Context from "effect/Context"
@@ -22,6 +23,12 @@ export const isInBareTransaction = (context: Context.Context<never>): boolean =>
 }
 
 export const refuseWrite: ExternalTransactions["refuseWrite"] = (context) => {
+  if (isInClientTransaction(context))
+    return invalidInput(
+      "A write to the store inside a transaction of your SQL client, or in the function of a `query`, would survive a rollback. It was refused. " +
+        "Write in the body of PostgresTx.transactOn to commit both together, add a job with toSql, or write after the transaction. " +
+        "If the write should survive, wrap it in Tx.outside."
+    )
   if (!isInBareTransaction(context)) return undefined
   return invalidInput(
     "A write to the store inside sql.withTransaction would survive a rollback. It was refused. " +

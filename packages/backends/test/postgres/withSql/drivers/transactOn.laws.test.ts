@@ -7,7 +7,9 @@ import { assert, beforeAll, describe, it } from "@effect/vitest"
 import { Deferred, Effect, Fiber, Option, Schema, type Scope } from "effect"
 import type { SqlClient } from "effect/sql/SqlClient"
 import type { SqlError } from "effect/sql/SqlError"
-import { DJobs, DMap, DQueue, type Store, Tx } from "@weft/domain"
+import { DJobs, DMap, DQueue, Lock, Store, Tx } from "@weft/domain"
+import { endSession } from "@weft/domain/internal"
+import { sessionId } from "@weft/domain/test/locks/deadSessions"
 import * as PostgresTx from "../../../../src/PostgresTx.ts"
 import { onPostgres, type OnPostgres } from "../../../services/onPostgres.ts"
 import { query as ask } from "../../../services/postgres.ts"
@@ -59,6 +61,16 @@ const both = (...expected: Array<string>) => [expected, expected]
 
 const raise = (code: string) => `do $$ begin raise 'lost' using errcode = '${code}'; end $$`
 
+/** The ways in which an application begins a transaction with a callback. `pg` has none. */
+const ownTransactionsOf = (client: any): ReadonlyArray<(body: (tx: unknown) => Promise<string>) => Promise<string>> => {
+  if ("$transaction" in client) return [(body) => client.$transaction(body, { timeout: 60_000 })]
+  if (!("isTransaction" in client)) return "transaction" in client ? [(body) => client.transaction(body)] : []
+  return [
+    (body) => client.transaction().execute(body),
+    (body) => client.transaction().setIsolationLevel("serializable").execute(body)
+  ]
+}
+
 /** Tests that depend on how a client sends statements, and reports results and errors. */
 const ofEachClient = (test: Test): void => {
   test("commits both sides or neither, completes a job, and says which constraint has failed", function* (t) {
@@ -75,6 +87,52 @@ const ofEachClient = (test: Test): void => {
     yield* t.transact((query) => t.insert(query, "only SQL"))
     assert.deepStrictEqual(yield* t.written, [["added", "done", "only SQL"], []])
     assert.include(yield* jobs.counts, { active: 0, waiting: 0 })
+  })
+
+  test("refuses a write to the store in a transaction of the client, and in the function of a query", function* (t) {
+    const run = Effect.runPromiseWith(yield* Effect.context<Store>())
+    const refused = () => run(refusal(names.set("lost", 1)))
+    assert.include(yield* t.transact((query) => query(refused)), "would survive a rollback")
+    for (const transaction of ownTransactionsOf(t.client.pool))
+      assert.match(yield* Effect.promise(() => transaction(refused)), /survive a rollback.*transactOn.*toSql/)
+    assert.deepStrictEqual(yield* t.written, both())
+  })
+
+  test("lets a transaction of the client read, lock, use toSql and Tx.outside, and others write", function* (t) {
+    const run = Effect.runPromiseWith(yield* Effect.context<Store>())
+    const jobs = DJobs.make("jobs", { value: Schema.String })
+    const [transaction] = ownTransactionsOf(t.client.pool)
+    if (transaction === undefined) return
+    const [begun, written, ended] = [
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<void>(),
+      Promise.withResolvers<void>()
+    ]
+    let later: Promise<unknown> | undefined
+    const result = transaction(async (tx) => {
+      await run(Lock.write("/a").withLock(Effect.andThen(names.get("a"), Tx.outside(names.set("outside", 1)))))
+      await t.client.call(tx, await run(jobs.toSql("job")))
+      later = ended.promise.then(() => run(names.set("later", 1)))
+      begun.resolve()
+      await written.promise
+      return "result"
+    })
+    yield* Effect.promise(() => Promise.race([begun.promise, result]))
+    yield* names.set("beside", 1)
+    written.resolve()
+    assert.strictEqual(yield* Effect.promise(() => result), "result")
+    ended.resolve()
+    yield* Effect.promise(() => later!)
+    assert.deepStrictEqual(yield* names.keys(), ["beside", "later", "outside"])
+    assert.strictEqual(yield* jobs.process(Effect.succeed), "job")
+  })
+
+  test("commits no row in the scope of a lock that is lost", function* (t) {
+    yield* Lock.write("/a").scoped
+    yield* t.transact((query) => t.insert(query, "held"))
+    yield* elsewhere(t.location, endSession(Store, yield* sessionId))
+    assert.include(yield* refusal(t.transact((query) => t.insert(query, "lost"))), "was lost")
+    assert.deepStrictEqual(yield* t.written, [["held"], []])
   })
 
   test("runs again after a conflict in the store, a deadlock or a serialization failure", function* (t) {

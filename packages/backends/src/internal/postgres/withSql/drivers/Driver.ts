@@ -24,7 +24,7 @@ export interface Driver<T> {
 }
 
 /**
- * Runs a function on the client's transaction, and waits for its promise. Only one runs at a time. Don't keep `tx`, and
- * don't use the store inside the function. If it throws or rejects, that error is the `reason.cause` of the `SqlError`.
+ * Runs a function on the client's transaction, and waits for its promise. Only one runs at a time. Don't keep `tx`. A
+ * write to the store inside the function is refused. If it throws or rejects, that error is the `reason.cause` of the `SqlError`.
  */
 export type Query<T> = <A>(run: (tx: T) => PromiseLike<A>) => Effect.Effect<A, SqlError>

@@ -4,6 +4,7 @@
  */
 import { checkOptions } from "@weft/domain/internal/client"
 import type { Driver } from "./Driver.ts"
+import { watchBuilders, watchCallbacks } from "./ownTransactions.ts"
 
 type Rows = ReadonlyArray<unknown>
 
@@ -92,6 +93,7 @@ interface DrizzleDatabase<T> {
 /**
  * The driver for a database of `drizzle-orm/node-postgres` or `drizzle-orm/postgres-js`. A query gets Drizzle's transaction.
  * Throws `TypeError` for a transaction, for a database on a single `Client`, and for a pool with `query_timeout`.
+ * Wraps `db.transaction`, so that a write to the store inside it is refused.
  *
  * - Cost: none until a transaction runs.
  */
@@ -101,6 +103,7 @@ export const drizzle = <T extends { execute(sql: string): PromiseLike<unknown> }
   if ("rollback" in db) throw needsPool("drizzle", "a transaction")
   if ("$client" in db && isPgConnection(db.$client)) throw needsPool("drizzle", "a single connection")
   refuseQueryTimeout("drizzle", Object(db).$client?.options)
+  watchCallbacks(db, "transaction")
   return {
     transaction: (body) =>
       db.transaction(async (tx) => {
@@ -132,12 +135,13 @@ interface KyselyTransaction {
 
 /**
  * The driver for a `Kysely` with `PostgresDialect`. A query gets Kysely's `Transaction`. Throws `TypeError` for a
- * transaction.
+ * transaction. Wraps `db.transaction`, so that a write to the store inside it is refused.
  *
  * - Cost: none until a transaction runs.
  */
 export const kysely = <T extends KyselyTransaction>(db: KyselyDatabase<T>): Driver<T> => {
   if (db.isTransaction) throw needsPool("kysely", "a transaction")
+  watchBuilders(db)
   const query = async (tx: T, sql: string) => {
     // This is what `CompiledQuery.raw` makes.
     const raw = { kind: "RawNode", sqlFragments: [sql], parameters: [] }
@@ -167,7 +171,7 @@ interface PrismaTransaction {
 /**
  * The driver for a `PrismaClient` with `@prisma/adapter-pg`. A query gets the client of an interactive transaction. The
  * options are those of `$transaction`. Throws `TypeError` for the client of a transaction, and for an adapter with
- * `query_timeout`.
+ * `query_timeout`. Wraps `$transaction`, so that a write to the store inside it is refused.
  *
  * - Cost: none until a transaction runs.
  */
@@ -175,6 +179,7 @@ export const prisma = <T extends PrismaTransaction>(client: PrismaClient<T>, opt
   checkOptions("PostgresTx.prisma", options, { maxWait: true, timeout: true })
   if (Object(client).$disconnect === undefined) throw needsPool("prisma", "a transaction")
   refuseQueryTimeout("prisma", Object(client)["_engineConfig"]?.adapter?.config)
+  watchCallbacks(client, "$transaction")
   return {
     transaction: (body) => client.$transaction(body, options),
     query: (tx, sql) => tx.$queryRawUnsafe(sql) as PromiseLike<Rows>,

@@ -2,7 +2,7 @@
  * Implements `PostgresTx.transactOn`: runs each attempt in a SQL transaction of the user's client, such as Drizzle or
  * Prisma (`Driver.ts`).
  */
-import { attemptOf, type ExternalCommit, transactExternally } from "@weft/domain/internal"
+import { attemptOf, type ExternalCommit, inClientTransaction, transactExternally } from "@weft/domain/internal"
 import { withoutPromise } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
@@ -60,7 +60,7 @@ const runAttempt = <T>(
   Effect.uninterruptibleMask((restore) => {
     const transaction = new DriverTransaction(driver)
     const attempt = new JointAttempt(commit, store, transaction)
-    const query: Query<T> = (run) => attempt.run(runQuery(attempt, () => transaction.use(run)))
+    const query: Query<T> = (run) => attempt.run(runQuery(attempt, () => transaction.use(inClientTransaction(run))))
     const prepared = Effect.gen(function* () {
       yield* store.inTime("BEGIN", transaction.begin())
       const value = yield* Effect.provideService(withoutPromise("transaction", body(query)), CurrentDriver, {
