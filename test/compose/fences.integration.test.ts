@@ -233,6 +233,30 @@ test("the commit checks the lock of a second Store, too", function* () {
   expect(yield* total).toBe(1)
 })
 
+for (const lag of [1, 2, 3, 4])
+  test(`a replica that lags for ${lag} reads takes a lock neither for lost, nor for that of a copy`, function* () {
+    const { backend, lose, total } = yield* makeData
+    const holder = yield* ways["a Store in memory"](backend)
+    let [staleReads, version] = [0, 0]
+    const read: Service["read"] = (request) =>
+      Effect.map(backend.read(request), (reply) =>
+        staleReads-- > 0
+          ? {
+              ...reply,
+              version,
+              cells: reply.cells.map((cell) => (cell && cell.version <= version ? cell : undefined))
+            }
+          : reply
+      )
+    const capabilities = { ...backend.capabilities, reads: "local" } as const
+    const writer = wayOf(api, yield* openStore({ ...backend, capabilities, read, sync: undefined }))
+    yield* writer.add(1)
+    version = backend.sync!.version
+    const work = Effect.all([Effect.sync(() => (staleReads = lag)), writer.add(1), lose, writer.add(100)])
+    expect(yield* errorOf(holder.lock.withLock(Effect.uninterruptible(work)))).toContain("LockLost")
+    expect(yield* total).toBe(2)
+  })
+
 test("after a pause beyond the lease, a write to another store first asks the lock's store", function* () {
   const { backend, lose } = yield* makeData
   const real = yield* Clock.Clock

@@ -115,6 +115,7 @@ it.live.each(Object.entries(ofClient))("in a client: %s", ([, take]) =>
 
 it.live.each(["tuple", "waiting tuple", "takeAll"] as const)("in a local space: %s", (name) =>
   Effect.gen(function* () {
+    // A local space has the same methods, and needs no store.
     const space = LocalTupleSpace.make("local", { tuple }) as unknown as typeof api.space
     expect(yield* (yield* open())(losingBudgets(takesOf({ ...api, space })[name]))).toEqual([])
   })

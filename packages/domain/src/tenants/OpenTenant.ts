@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
-import { withoutYield } from "../stm/kernel/withoutYield.ts"
+import { withoutYield } from "../stm/interop/withoutYield.ts"
 import { LocalWork } from "../data/leases/LocalWork.ts"
 
 /** The interval at which a tenant with work is polled, in milliseconds. */

@@ -63,5 +63,9 @@ export const request = (claims: Claims<Path>, options?: RequestOptions): Lock<Pa
 /**
  * Runs an effect that the caller's locks don't fence, so it can write after they are lost or released. Use it to record
  * a failure, or for background work that starts under a lock and outlives it. Locks that it takes itself do fence it.
+ *
+ * - Errors: those of the effect.
+ * - Conflicts: those of the effect.
+ * - Cost: none.
  */
 export const unfenced: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R> = outsideLocks

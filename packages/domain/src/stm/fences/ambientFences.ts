@@ -18,13 +18,13 @@ import * as Scope from "effect/Scope"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { endMark, inherited, type Mark, setInherited, withMark } from "../interop/asyncContext.ts"
+import { endRegion, inherited, type Region, setInherited, withRegion } from "../interop/asyncContext.ts"
 import { type Fence, Fences, fencesIn } from "./LockFences.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 /** One use of a lock: a scope that holds it, or a run of its guard. */
-export interface AmbientFence extends Mark {
+export interface AmbientFence extends Region {
   readonly kind: "lock"
   readonly fence: Fence
   /** Orders all ambient fences by their age. */
@@ -44,7 +44,7 @@ const LastIgnored = Context.Reference<number>("@weft/domain/LastIgnoredFence", {
 
 const none: ReadonlyArray<Fence> = []
 
-const isLock = (mark: Mark): mark is AmbientFence => mark.kind === "lock"
+const isLock = (region: Region): region is AmbientFence => region.kind === "lock"
 
 const mayHaveAny = (): boolean => state.scopedCount > 0 || inherited().length > 0
 
@@ -61,7 +61,7 @@ export const makeAmbient = (fence: Fence): AmbientFence => ({
  */
 export function* startedUnder<A>(ambient: AmbientFence, work: A): Iterable<A> {
   const before = inherited()
-  setInherited(withMark(ambient))
+  setInherited(withRegion(ambient))
   try {
     yield work
   } finally {
@@ -79,9 +79,9 @@ export const fenceUntilClosed = (ambient: AmbientFence): Effect.Effect<void, nev
       const locks = state.byScope.get(scope) ?? new Map()
       state.byScope.set(scope, locks.set(ambient, fiber))
       state.scopedCount++
-      setInherited(withMark(ambient))
+      setInherited(withRegion(ambient))
       const end = () => {
-        endMark(ambient)
+        endRegion(ambient)
         locks.delete(ambient)
         state.scopedCount--
       }

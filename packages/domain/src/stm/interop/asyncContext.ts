@@ -1,6 +1,6 @@
 /**
  * Passes a list from a fiber to all work that it starts, even through promises and `runPromise`, which lose Effect's
- * context. Its *marks* are locks (`fences/ambientFences.ts`) and open transactions of SQL clients (`strayWrites.ts`).
+ * context. It has the locks (`fences/ambientFences.ts`) and open transactions of SQL clients (`strayWrites.ts`).
  *
  * The list is in Node's `AsyncLocalStorage`, which Effect restores whenever it resumes a fiber. The storage is made at
  * the first use, because before Node 24 it slows down all promises. A browser has none, so its list stays empty.
@@ -10,13 +10,14 @@ import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { sharedByCopies } from "../../backend/copies.ts"
 
-export interface Mark {
+/** Something that code runs under. */
+export interface Region {
   readonly kind: "lock" | "sqlTransaction"
-  /** Set by `endMark`. */
+  /** Set by `endRegion`. */
   isOver: boolean
 }
 
-type Inherited = ReadonlyArray<Mark>
+type Inherited = ReadonlyArray<Region>
 
 interface Storage {
   getStore(): Inherited | undefined
@@ -27,8 +28,8 @@ interface Storage {
 const state = /* @__PURE__ */ sharedByCopies("asyncContext", () => ({
   storage: undefined as Storage | undefined,
   nothing: [] as Inherited,
-  /** The number of marks that are not over. While there is none, no transaction looks at the storage. */
-  markCount: 0
+  /** The number of regions that are not over. While there is none, no transaction looks at the storage. */
+  regionCount: 0
 }))
 
 const makeStorage = (): Storage | undefined => {
@@ -38,7 +39,7 @@ const makeStorage = (): Storage | undefined => {
 
 /** Returns the list of the code that is running. */
 export const inherited = (): Inherited =>
-  (state.markCount === 0 ? undefined : state.storage?.getStore()) ?? state.nothing
+  (state.regionCount === 0 ? undefined : state.storage?.getStore()) ?? state.nothing
 
 /**
  * Replaces the list of the running code, and of all that it starts. A fiber that has not yielded yet shares the list
@@ -46,23 +47,23 @@ export const inherited = (): Inherited =>
  */
 export const setInherited = (list: Inherited): void => (state.storage ??= makeStorage())?.enterWith(list)
 
-/** Returns the present list with a further mark, and without those that are over. */
-export const withMark = (mark: Mark): Inherited => {
+/** Returns the present list with a further region, and without those that are over. */
+export const withRegion = (region: Region): Inherited => {
   const before = inherited()
-  state.markCount++
-  return before.length === 0 ? [mark] : [...before.filter(({ isOver }) => !isOver), mark]
+  state.regionCount++
+  return before.length === 0 ? [region] : [...before.filter(({ isOver }) => !isOver), region]
 }
 
-/** Ends a mark that `withMark` has added. */
-export const endMark = (mark: Mark): void => {
-  if (!mark.isOver) state.markCount--
-  mark.isOver = true
+/** Ends a region that `withRegion` has added. */
+export const endRegion = (region: Region): void => {
+  if (!region.isOver) state.regionCount--
+  region.isOver = true
 }
 
-/** Calls a function with a further mark, which all that it starts inherits. */
-export const callWithMark = <A, B>(mark: Mark, f: (argument: A) => B, argument: A): B => {
+/** Calls a function in a further region, which all that it starts inherits. */
+export const callInRegion = <A, B>(region: Region, f: (argument: A) => B, argument: A): B => {
   const storage = (state.storage ??= makeStorage())
-  const list = withMark(mark)
+  const list = withRegion(region)
   return storage === undefined ? f(argument) : storage.run(list, f, argument)
 }
 
@@ -73,5 +74,5 @@ export const callWithMark = <A, B>(mark: Mark, f: (argument: A) => B, argument: 
 export const runSharedWith = <R>(context: Context.Context<R>, list = state.nothing) => {
   const run = Effect.runForkWith(context)
   return <A, E>(effect: Effect.Effect<A, E, R>): Fiber.Fiber<A, E> =>
-    state.markCount === 0 || inherited() === list ? run(effect) : state.storage!.run(list, run<A, E>, effect)
+    state.regionCount === 0 || inherited() === list ? run(effect) : state.storage!.run(list, run<A, E>, effect)
 }

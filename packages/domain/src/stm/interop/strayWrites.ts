@@ -10,7 +10,7 @@ import * as Effect from "effect/Effect"
 import type { Write } from "../../core/commits/Commit.ts"
 import type { Journal } from "../../core/commits/Journal.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
-import { callWithMark, endMark, inherited, type Mark } from "./asyncContext.ts"
+import { callInRegion, endRegion, inherited, type Region } from "./asyncContext.ts"
 import { CurrentSqlTransaction } from "./CurrentSqlTransaction.ts"
 import { withoutEffectTx } from "./effectTx.ts"
 
@@ -22,16 +22,16 @@ const HidesClientTransactions = Context.Reference<boolean>("@weft/domain/HidesCl
 export const inClientTransaction =
   <T, A>(body: (tx: T) => PromiseLike<A>) =>
   async (tx: T): Promise<A> => {
-    const mark: Mark = { kind: "sqlTransaction", isOver: false }
+    const region: Region = { kind: "sqlTransaction", isOver: false }
     try {
-      // Drizzle and Prisma begin a query only in its `then`, which must have the mark, too.
-      return await callWithMark(mark, async () => await body(tx), undefined)
+      // Drizzle and Prisma begin a query only in its `then`, which must be in the region, too.
+      return await callInRegion(region, async () => await body(tx), undefined)
     } finally {
-      endMark(mark)
+      endRegion(region)
     }
   }
 
-const isOpenTransaction = ({ isOver, kind }: Mark): boolean => kind === "sqlTransaction" && !isOver
+const isOpenTransaction = ({ isOver, kind }: Region): boolean => kind === "sqlTransaction" && !isOver
 
 /** Whether the running code was started by a callback of `inClientTransaction` that has not ended. */
 export const isInClientTransaction = (context: Context.Context<never>): boolean =>

@@ -130,6 +130,10 @@ export interface Guard {
   refuseUse(fiber: AnyFiber, attempt: Attempt): Effect.Effect<never> | undefined
   /** Returns an error if a fiber must not make the write that it has just made. */
   refuseWrite(fiber: AnyFiber, attempt: Attempt): StoreError | undefined
+  /** Whether the scheduler may pause a fiber within its next few steps. */
+  isPauseNear(fiber: AnyFiber): boolean
+  /** Takes that pause now, so that `next` has none. */
+  afterYield<A, E, R>(fiber: AnyFiber, next: () => Effect.Effect<A, E, R>): Effect.Effect<A, E, R>
 }
 
 /** What a `Committer` returns if the commit has succeeded without a wait. */

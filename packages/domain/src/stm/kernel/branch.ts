@@ -12,7 +12,6 @@ import { Attempt, type BranchBase } from "./Attempt.ts"
 import { nestedTooDeeply } from "./refusals.ts"
 import { restart, restartExit } from "./bailouts.ts"
 import { Transaction } from "./Transaction.ts"
-import { afterYield, isPauseNear } from "./withoutYield.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>
 
@@ -69,7 +68,8 @@ export const branch = (
     if (Exit.isFailure(exit)) return exit
     // If the scheduler paused this fiber right after the merge, a race could declare the branch a loser although its
     // writes are merged. So a pause that is near happens before the merge.
-    return isPauseNear(fiber) ? afterYield(fiber, () => merge(exit)) : merge(exit)
+    const { guard } = parent.transaction
+    return guard.isPauseNear(fiber) ? guard.afterYield(fiber, () => merge(exit)) : merge(exit)
   }
   const merge = (exit: Exit.Exit<any, any>): AnyEffect => {
     try {

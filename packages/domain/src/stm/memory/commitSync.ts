@@ -14,7 +14,7 @@ import type { Attempt } from "../kernel/Attempt.ts"
 import { conflictOn, tooOld } from "../kernel/AbortReason.ts"
 import { committed, type Committer } from "../kernel/EngineParts.ts"
 import { mayCommit, restartsAfter } from "../kernel/Participant.ts"
-import { afterYield, isPauseNear } from "../kernel/withoutYield.ts"
+import { afterYield, isPauseNear } from "../interop/withoutYield.ts"
 
 const none: ReadonlyArray<never> = []
 

@@ -11,6 +11,7 @@ import { waitBeforeWrite } from "../interop/foreignBatches.ts"
 import { IsOutside, refuseSharedWork } from "../interop/sharedWork.ts"
 import { writesData } from "../interop/strayWrites.ts"
 import { supervise, withGuards } from "../interop/supervisor.ts"
+import { afterYield, isPauseNear } from "../interop/withoutYield.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { Guard } from "../kernel/EngineParts.ts"
 import { Transaction } from "../kernel/Transaction.ts"
@@ -28,6 +29,8 @@ export const guard: Guard = {
     supervise(fiber)
     fiber.setContext(Context.addUnsafe(engine.lastContexts.ofBody, Transaction.key, attempt))
   },
+  isPauseNear,
+  afterYield,
   refuseUse: refuseSharedWork,
   // A rollback of an `Effect.tx`, or of a SQL transaction that the attempt is not part of, would not undo the write.
   refuseWrite: (fiber, attempt) => {

@@ -12,7 +12,7 @@ import { inMillis } from "../../backend/input/durations.ts"
 import type { Tally } from "../reports/Tally.ts"
 import { TransactionTimeout } from "../contention/TxError.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
-import { withFullBudget, withoutYield } from "../kernel/withoutYield.ts"
+import { withFullBudget, withoutYield } from "../interop/withoutYield.ts"
 import type { LastWait } from "../contention/LastWait.ts"
 
 type AnyEffect = Effect.Effect<any, any, any>

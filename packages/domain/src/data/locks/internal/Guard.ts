@@ -12,7 +12,7 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { type AmbientFence, fenceUntilClosed, makeAmbient, startedUnder } from "../../../stm/fences/ambientFences.ts"
 import { type Fence, Fences } from "../../../stm/fences/LockFences.ts"
-import { endMark } from "../../../stm/interop/asyncContext.ts"
+import { endRegion } from "../../../stm/interop/asyncContext.ts"
 import { asOwnSide } from "../../../stm/interop/ownRaces.ts"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
 import { inTimeSlices } from "../../sessions/TimeSlices.ts"
@@ -68,7 +68,7 @@ export abstract class Guard<R> implements Fence {
 
   failAsLost(): Effect.Effect<never, Lock.LockError> {
     // The program knows of the loss now, so what it writes outside of `guard` is its reaction to it.
-    if (this.ofScope !== undefined) endMark(this.ofScope)
+    if (this.ofScope !== undefined) endRegion(this.ofScope)
     return Effect.fail(lost(this.label, this.heldNodes))
   }
 
@@ -130,7 +130,7 @@ export abstract class Guard<R> implements Fence {
         child.addObserver((exit) => {
           unsubscribe()
           // A promise that the work has waited for may still be running, so an interruption leaves its fence in place.
-          if (!Exit.hasInterrupts(exit)) endMark(ambient)
+          if (!Exit.hasInterrupts(exit)) endRegion(ambient)
         })
         // The fiber ends with the work, so its context need not be restored.
         const fenced = addHolderSession(

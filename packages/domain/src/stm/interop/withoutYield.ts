@@ -1,6 +1,7 @@
 /**
  * Keeps the scheduler from switching fibers between taking an item and returning it to the caller. If the caller were
- * interrupted there, the item would be lost.
+ * interrupted there, the item would be lost. `smallBudgets.integration.test.ts` notices if Effect changes how it counts
+ * operations.
  */
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
