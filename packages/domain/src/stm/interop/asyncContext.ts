@@ -68,11 +68,11 @@ export const callInRegion = <A, B>(region: Region, f: (argument: A) => B, argume
 }
 
 /**
- * Like `Effect.runForkWith`, for a fiber that serves many callers. It gets `list`, and not the list of whichever caller
+ * Like `Effect.runForkWith`, for a fiber that serves many callers. It does not inherit the list of whichever caller
  * happens to start it.
  */
-export const runSharedWith = <R>(context: Context.Context<R>, list = state.nothing) => {
+export const runSharedWith = <R>(context: Context.Context<R>) => {
   const run = Effect.runForkWith(context)
   return <A, E>(effect: Effect.Effect<A, E, R>): Fiber.Fiber<A, E> =>
-    state.regionCount === 0 || inherited() === list ? run(effect) : state.storage!.run(list, run<A, E>, effect)
+    inherited().length === 0 ? run(effect) : state.storage!.run(state.nothing, run<A, E>, effect)
 }

@@ -58,7 +58,6 @@ import { releaseInBackground } from "../../../stm/run/eventually.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import { withTimeSlices } from "../../../data/sessions/TimeSlices.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
-import { inherited, runSharedWith } from "../../../stm/interop/asyncContext.ts"
 import { addHolderSession } from "../../../stm/client/cutOff.ts"
 import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { assume } from "../../../stm/reads/guesses.ts"
@@ -264,11 +263,9 @@ export class Dispatcher<A, B> {
     })
     this.delay = new TakeDelay(Context.get(context, Clock.Clock))
     const ofHandlers = withTimeSlices(Context.add(context, LendSlot, this.lent.lend))
-    // A producer in this process may be the caller that starts a handler, which must not inherit the producer's locks.
-    const locks = inherited()
-    this.fork = runSharedWith(context, locks)
+    this.fork = Effect.runForkWith(context)
     this.forkUnder = memoize((session: Sessions.Session): Fork =>
-      runSharedWith(addHolderSession(ofHandlers, session), locks)
+      Effect.runForkWith(addHolderSession(ofHandlers, session))
     )
     this.queue = queue
     this.concurrency = concurrency
