@@ -10,6 +10,7 @@ import * as Exit from "effect/Exit"
 import * as DurableDeferred from "effect/workflow/DurableDeferred"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine, WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { sharedByCopies } from "../../backend/copies.ts"
 import { unknownEffect } from "../../backend/errors.ts"
 import type { AnyExit } from "./compensations.ts"
 import { type AnyFiber, type FiberInternals, isInterruptible } from "./fibers.ts"
@@ -24,11 +25,11 @@ export const isInto = (fiber: AnyFiber): boolean =>
 export const replaceResult = (fiber: AnyFiber, exit: AnyExit): void =>
   void stackOf(fiber).unshift(Effect.matchCauseEffect(Effect.never, { onFailure: () => exit, onSuccess: () => exit }))
 
-let isChecked = false
+const checked = sharedByCopies("checkedInto", () => new WeakSet<object>())
 
 /** Dies with `UnsupportedEffect` unless the functions above work with the installed Effect. */
 export const checkInto = Effect.fnUntraced(function* (engine: WorkflowEngine["Service"], workflow: Workflow.Any) {
-  if (isChecked) return
+  if (checked.has(DurableDeferred.into)) return
   const [sample, seen] = [DurableDeferred.make("sample"), [] as Array<boolean>]
   const deferredDone = () =>
     Effect.withFiber((fiber) => {
@@ -45,5 +46,5 @@ export const checkInto = Effect.fnUntraced(function* (engine: WorkflowEngine["Se
   )
   if (String(seen) !== "false,true" || Exit.isSuccess(exit))
     yield* Effect.die(unknownEffect("control the result of DurableDeferred.into"))
-  isChecked = true
+  checked.add(DurableDeferred.into)
 })

@@ -315,3 +315,29 @@ law("after a resume that repeats no step, fixed code may handle a failure differ
   yield* inOrder(app.deploy(codeOf("charge", Effect.ignore(failingStep))), app.result)
   assert.deepStrictEqual(log, ["charge", "alert", "ship"])
 })
+
+law("a step inside a step that has lost its race does not count", function* ({ does, log }) {
+  const lost = Effect.raceFirst(step("outer", inOrder(does("inner"), Effect.never)), sleep("limit", 500))
+  const app = yield* release(inOrder(lost, go, does("ship")))
+  yield* inOrder(app.send("go"), app.result)
+  assert.deepStrictEqual(log, ["inner", "ship"])
+})
+
+law("a child that starts again need not reach the work of its interrupt", function* ({ does, log }) {
+  const alert = yield* scenario(() => does("alert"), { workflow: "Alert" })
+  const handler = () => Effect.orDie(alert.workflow.execute({ key: "a" }))
+  const child = yield* scenario(() => inOrder(Effect.onInterrupt(go, handler), does("ship")), { workflow: "Child" })
+  const start = child.workflow.execute({ key: "a" })
+  yield* inOrder(alert.work, child.work)
+  const app = yield* release(inOrder(Effect.raceFirst(start, sleep("limit", 2_000)), start))
+  yield* inOrder(wait3s, child.send("go"), app.result)
+  assert.deepStrictEqual(log, ["alert", "ship"])
+})
+
+law("a nested step that waits for a signal gets it while other work is held back", function* ({ does, log }) {
+  const codeOf = (name: string) => inParallel(does(name), step("outer", inOrder(go, does("inner"))))
+  const app = yield* release(codeOf("charge"))
+  yield* inOrder(app.deploy(inOrder(added("inner"), codeOf("pay"))), app.send("go"))
+  assert.match(yield* app.failure, /"pay" is new/)
+  assert.deepStrictEqual(log, ["charge", "inner"])
+})

@@ -1,10 +1,10 @@
 /** Tests that a deploy never reads a stored value as another member of its union, and still ignores a new optional field. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Layer, Schema } from "effect"
-import { Activity, Workflow } from "effect/workflow"
+import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { decodeExit, encodeExit, jsonCodec } from "../../../src/work/workflows/stored/outcomes.ts"
-import { executions, scenario, signal } from "../../support/workflows/support.ts"
+import { executions, scenario, signal, step } from "../../support/workflows/support.ts"
 import { inOrder, law, wait3s } from "./laws.ts"
 
 const { Int, optionalKey, String, Struct, TaggedStruct, Union } = Schema
@@ -118,3 +118,11 @@ for (const change of ["only another member is left", "its member has a new optio
     const { job } = yield* executions.find(["Pay", id])
     assert.strictEqual(job?.failure?.includes("can't read its payload"), expected ? undefined : true)
   })
+
+law("a race that each replay runs again has the same winner with a union", function* ({ undone }) {
+  const effects = [Effect.as(undone(step("book", Effect.void), "cancel"), card)] as const
+  const race = DurableDeferred.raceAll({ name: "race", success: Union([Card, Cash]), error: Schema.Any, effects })
+  const app = yield* scenario(() => Effect.tap(race, signal("go")))
+  yield* inOrder(app.work, app.start, wait3s, app.send("go"))
+  assert.deepStrictEqual(yield* app.result, card)
+})

@@ -123,6 +123,10 @@ export class Renames {
     return coroutine.step === undefined && since > at && ![...journal.all("step")].some(isPassed)
   }
 
+  get hasUnclaimed(): boolean {
+    return this.unclaimed.length > 0
+  }
+
   /** The labels of all that earlier runs have begun. */
   private get begun(): ReadonlySet<string> {
     const { journal } = this.run

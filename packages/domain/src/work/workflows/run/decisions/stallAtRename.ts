@@ -23,6 +23,7 @@ const isWorking = (run: WorkflowRun, wait: Wait): boolean => {
 }
 
 export const stallAtRename = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
+  if (waits.length === 0 || !run.renames.hasUnclaimed) return undefined
   const wait = waits.find((each) => isRenamed(run, each))
   if (wait === undefined) return undefined
   // Other steps finish first. A stall would cut them off, and their code may claim the work.
