@@ -54,10 +54,11 @@ export const set = Command.make(
     const map = isNew ? newMap(name) : yield* Effect.flatMap(open(name, "DMap"), writable)
     const at = yield* fromText("key", map.key, key)
     const next = yield* fromText("value", map.value, value)
-    const indexes = yield* checkIndexes(map.handle)
+    const handle: DMap.DMap<any, any> = map.handle
+    const indexes = yield* checkIndexes(handle)
     // This uses `modifyAt`, which keeps the expiry time of the entry. `set` would replace it, and only the map's
     // application knows the right default time to live.
-    yield* map.handle.modifyAt(at, () => Option.some(next), { timeToLive: Option.getOrUndefined(timeToLive) })
+    yield* handle.modifyAt(at, () => Option.some(next), { timeToLive: Option.getOrUndefined(timeToLive) })
     for (const index of indexes) yield* Console.error(`The next process that reads the index ${index} updates it.`)
   }, inStore)
 ).pipe(Command.withDescription("Sets the value of a key"))

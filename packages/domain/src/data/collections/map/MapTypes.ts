@@ -6,6 +6,7 @@ import type * as Option from "effect/Option"
 import type * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
+import type { KnownFields } from "../../../backend/input/KnownFields.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 import type { Check } from "../../schema/keys/Key.ts"
@@ -396,7 +397,11 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * - Conflicts: writers of the key.
    * - Cost: 1 read, at most 1 write.
    */
-  readonly getOrSet: (key: K, value: () => V, options?: SetOptions) => Effect.Effect<V, StoreError, R>
+  readonly getOrSet: <Next extends V = V>(
+    key: K,
+    value: (() => Next) & KnownFields<Next, V>,
+    options?: SetOptions
+  ) => Effect.Effect<V, StoreError, R>
   /**
    * Sets the value only if its version is `expected` (`"empty"`: absent or expired). Returns whether it did. An
    * earlier write of the same transaction changes the version, too. Keeps the expiry time as `modify` does.
@@ -479,9 +484,9 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly update: (
+  readonly update: <Next extends V = V>(
     key: K,
-    f: (value: V) => V,
+    f: ((value: V) => Next) & KnownFields<Next, V>,
     options?: SetOptions
   ) => Effect.Effect<void, KeyNotFound | StoreError, R>
   /**
@@ -510,7 +515,11 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly modify: (key: K, f: (value: V) => V, options?: SetOptions) => Effect.Effect<Option.Option<V>, StoreError, R>
+  readonly modify: <Next extends V = V>(
+    key: K,
+    f: ((value: V) => Next) & KnownFields<Next, V>,
+    options?: SetOptions
+  ) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
    * Calls `f` with the current value, then sets the result (`Some`) or removes the key (`None`). Keeps the expiry time
    * as `modify` does.
@@ -520,9 +529,9 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    */
-  readonly modifyAt: (
+  readonly modifyAt: <Next extends V = V>(
     key: K,
-    f: (value: Option.Option<V>) => Option.Option<V>,
+    f: ((value: Option.Option<V>) => Option.Option<Next>) & KnownFields<Next, V>,
     options?: SetOptions
   ) => Effect.Effect<void, StoreError, R>
   /**
