@@ -56,7 +56,7 @@ const positionAfter = (last: typeof Start.Type | Change): Position => {
 /** The operation `changes` of a collection. `fields` are added to its payload. */
 export const changesFeed = <C extends Change, const F extends Schema.Struct.Fields = {}>(
   change: Wire<C>,
-  changes: (options: Options & Schema.Struct.Type<F>) => Stream.Stream<C, StoreError, any>,
+  changes: (options: Options & Schema.Struct.Type<F>, server: ServerCall) => Stream.Stream<C, StoreError, any>,
   fields?: F
 ): Feed<Options & Schema.Struct.Type<F>, typeof Start.Type | C, never> => ({
   mode: "feed",
@@ -67,7 +67,7 @@ export const changesFeed = <C extends Change, const F extends Schema.Struct.Fiel
       p.from,
       server,
       (from) => Start.make({ from }),
-      (from) => changes({ ...p, from })
+      (from) => changes({ ...p, from }, server)
     ),
   resume: (p, last) => ({ ...p, from: positionAfter(last) })
 })

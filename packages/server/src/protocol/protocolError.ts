@@ -9,6 +9,7 @@ import * as Schema from "effect/Schema"
 import { RetriesExhausted, TransactionTimeout } from "@weft/domain/internal/client"
 import { denied, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
+import { outdated } from "./calls/signatures.ts"
 import { wire } from "./Wire.ts"
 
 /**
@@ -92,6 +93,15 @@ export const unreadableValue = (name: string, why: unknown): StoreError =>
     `A value of ${JSON.stringify(name)} does not decode with this client's Schema: ${textOf(why)}. Nothing was changed. Use a newer client`,
     { key: name }
   )
+
+const whyDisputed = (path: string): string =>
+  `${path.slice(1).replaceAll("/", ".")} is null or undefined, and only one side's Schema allows null there`
+
+/** The error of a call that sends a `null` whose meaning differs between the two sides (`calls/nulls.ts`). */
+export const disputedInput = (name: string, path: string): StoreError => outdated(name, whyDisputed(path))
+
+/** The error of a call that would return such a `null`. */
+export const disputedOutput = (name: string, path: string): StoreError => unreadableValue(name, whyDisputed(path))
 
 /**
  * Whether a call has succeeded, and only its result does not match the client's Schema. Effect has no code for that.

@@ -17,7 +17,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
 import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
-import { unreadableValue } from "../../protocol/protocolError.ts"
+import { disputedInput, disputedOutput, unreadableValue } from "../../protocol/protocolError.ts"
 import { changeOf, wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import { onlyIf } from "../fields.ts"
@@ -59,15 +59,15 @@ const mismatch =
 
 /** Converts the parts of a document to JSON and back. */
 class PartCodec {
-  private readonly root: SchemaAST.AST
+  private readonly schema: Schema.Constraint
   private readonly codecs = new WeakMap<SchemaAST.AST, Schema.Codec<unknown, Schema.Json, any, any>>()
 
   constructor(schema: Schema.Constraint) {
-    this.root = schema.ast
+    this.schema = schema
   }
 
   private astAt(keys: Path): SchemaAST.AST | undefined {
-    return keys.reduce<SchemaAST.AST | undefined>((above, key) => above && docChildOf(above, key), this.root)
+    return keys.reduce<SchemaAST.AST | undefined>((above, key) => above && docChildOf(above, key), this.schema.ast)
   }
 
   /** Appends a key to a path of the document `name`. Throws `RangeError` if the Schema has no such part. */
@@ -102,6 +102,20 @@ class PartCodec {
     return Effect.flatMap(Effect.mapError(decodeReportingDropped(codec, value), mismatch(keys)), ({ dropped, value }) =>
       dropped === undefined || writtenTo === undefined ? Effect.succeed(value) : wouldDrop(writtenTo, dropped)
     )
+  }
+
+  /** On a server: fails if the caller has another meaning for a `null` in a part (`ServerCall.findDisputed`). */
+  requireUndisputed(
+    server: ServerCall,
+    keys: Path,
+    { value }: PartJson,
+    errorOf: typeof disputedInput
+  ): Effect.Effect<void, StoreError> {
+    const disputed = server.findDisputed?.(
+      this.schema,
+      keys.reduceRight<unknown>((below, key) => ({ [key]: below }), value)
+    )
+    return disputed === undefined ? Effect.void : Effect.fail(errorOf(server.name, disputed))
   }
 
   /** On a client: decodes a part of the document `name` that the server has sent. */
@@ -149,32 +163,52 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
   /** Calls `run` with the part at a path, and the value that was sent. Fails if there is no such part. */
   const withPart = <A>(
     sent: PartJson & { readonly path: Path },
+    server: ServerCall,
     run: (part: AnyDoc, value: unknown) => Effect.Effect<A, StoreError, any>
   ) =>
-    Effect.flatMap(parts.fromJson(sent.path, sent, h.name), (value) =>
-      Effect.flatMap(partAt(sent.path), (doc) => run(doc, value))
+    Effect.flatMap(
+      Effect.flatMapEager(parts.requireUndisputed(server, sent.path, sent, disputedInput), () =>
+        parts.fromJson(sent.path, sent, h.name)
+      ),
+      (value) => Effect.flatMap(partAt(sent.path), (doc) => run(doc, value))
     )
+  /** Returns the JSON of a part for the caller. */
+  const send = (server: ServerCall, keys: Path, value: unknown) =>
+    server.findDisputed === undefined
+      ? parts.toJson(keys, value)
+      : Effect.tap(parts.toJson(keys, value), (json) => parts.requireUndisputed(server, keys, json, disputedOutput))
   const keep = (server: ServerCall, doc: AnyDoc, value: unknown, write: AnyDoc["set"], wasRead = false) =>
     server.keeping(
       value,
       (merge) => merge(Effect.map(doc.get, Option.fromUndefinedOr), value, { path: doc.path, wasRead }),
       write
     )
-  const jsonOf = (doc: AnyDoc) => Effect.flatMap(doc.get, (value) => parts.toJson(doc.path, value))
-  const changesOf = (doc: AnyDoc, from: Options["from"]) =>
-    Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => parts.toJson(at, value)))
+  const jsonOf = (server: ServerCall, doc: AnyDoc) => Effect.flatMap(doc.get, (value) => send(server, doc.path, value))
+  const changesOf = (server: ServerCall, doc: AnyDoc, from: Options["from"]) =>
+    Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => send(server, at, value)))
   return {
-    get: rpc("read", path, Schema.Struct(part), (p) => withPart(p, jsonOf), batched),
+    get: rpc(
+      "read",
+      path,
+      Schema.Struct(part),
+      (p, server) => withPart(p, server, (doc) => jsonOf(server, doc)),
+      batched
+    ),
     set: rpc(
       "write",
       { ...path, ...part },
       Schema.Void,
-      (p, server) => withPart(p, (doc, value) => keep(server, doc, value, doc.set)),
+      (p, server) => withPart(p, server, (doc, value) => keep(server, doc, value, doc.set)),
       signed
     ),
     getAndSet: readFirst(
-      rpc("write", { ...path, ...part }, parts.located, (p) =>
-        withPart(p, (doc, value) => Effect.map(doc.getAndSet(value), (old) => ({ path: p.path, value: old })))
+      rpc("write", { ...path, ...part }, parts.located, (p, server) =>
+        withPart(p, server, (doc, value) =>
+          doc.getAndSet(value).pipe(
+            Effect.tap((old) => (server.findDisputed === undefined ? Effect.void : send(server, p.path, old))),
+            Effect.map((old) => ({ path: p.path, value: old }))
+          )
+        )
       ),
       (old) => (old.value === undefined ? [] : [[["value", ...old.path], old.value]])
     ),
@@ -184,16 +218,19 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       { ...path, ...part, before: Schema.Struct(part) },
       Schema.Boolean,
       (p, server) =>
-        withPart(p, (doc, value) => {
+        withPart(p, server, (doc, value) => {
           const write = (next: unknown) => doc.update(() => next)
-          const isUnchanged = isUnchangedFrom(h.name, p.before, jsonOf(doc), (json) => parts.fromJson(doc.path, json))
+          const isUnchanged = isUnchangedFrom(h.name, p.before, jsonOf(server, doc), (json) =>
+            parts.fromJson(doc.path, json)
+          )
           return onlyIf(isUnchanged, keep(server, doc, value, write, true))
         }),
       signed
     ),
     changes: changesFeed(
       changeOf(path.path, Schema.Struct(part)),
-      (p) => Stream.unwrap(withPart({ path: p.path }, (doc) => Effect.succeed(changesOf(doc, p.from)))),
+      (p, server) =>
+        Stream.unwrap(withPart({ path: p.path }, server, (doc) => Effect.succeed(changesOf(server, doc, p.from)))),
       path
     )
   }

@@ -25,7 +25,7 @@ import { isTransient, undecodable } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { copyOf } from "../../client/calls/copyOf.ts"
 import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
-import { unreadableValue } from "../../protocol/protocolError.ts"
+import { disputedOutput, unreadableValue } from "../../protocol/protocolError.ts"
 import { omittable, wire, type Wire } from "../../protocol/Wire.ts"
 import type { Call, ServerCall } from "../Kind.ts"
 import { RequestId } from "../locks/fields.ts"
@@ -171,7 +171,11 @@ const Response = Schema.Struct({
 })
 export type Response = typeof Response.Type
 
-const responseOf = <A>(name: string, schemas: LeaseSchemas<A, any>, { ended, isFull = false, taken }: Exchanged<A>) => {
+const responseOf = <A>(
+  { findDisputed, name }: ServerCall,
+  schemas: LeaseSchemas<A, any>,
+  { ended, isFull = false, taken }: Exchanged<A>
+) => {
   // The reason may show stored data or a secret of the server, so the client does not get it.
   const unreadable = () => undecodable(`The server can't read or send an item of "${name}"`, { key: name })
   const encode = (value: A) => convert(() => codecOf(schemas.item).encode(value), unreadable)
@@ -179,7 +183,10 @@ const responseOf = <A>(name: string, schemas: LeaseSchemas<A, any>, { ended, isF
     if (item === undefined) return Effect.succeed({ lease })
     return Effect.matchEager(Result.isSuccess(item) ? encode(item.success) : Effect.failSync(unreadable), {
       onFailure: (error) => ({ lease, error }),
-      onSuccess: (json) => ({ lease, item: json })
+      onSuccess: (json) => {
+        const disputed = findDisputed?.(schemas.item, json)
+        return disputed === undefined ? { lease, item: json } : { lease, error: disputedOutput(name, disputed) }
+      }
     })
   })
   const concurrency = encoded.every(Exit.isExit) ? 1 : "unbounded"
@@ -217,7 +224,7 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
     }))
     const request: Exchange<B> = { ...(p as Request<B>), ends: exits, ...overrides }
     const exchanged = exchange({ ...(p as Schema.Struct.Type<F>), ...request }, server)
-    return Effect.flatMap(exchanged, (response) => responseOf(server.name, schemas, response))
+    return Effect.flatMap(exchanged, (response) => responseOf(server, schemas, response))
   }
   const common = { payload, success: Response }
   return {

@@ -16,6 +16,7 @@ import { Layouts } from "@weft/domain/core/values/ShapeLayout"
 import { docChildOf } from "@weft/domain/internal/client"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { Described, Path } from "../../collections/Kind.ts"
+import { nullPositionsOf, outlineOf } from "../../protocol/calls/nulls.ts"
 import type { Shapes, Signature } from "../../protocol/calls/signatures.ts"
 import { Unconfirmed } from "../../protocol/calls/Unconfirmed.ts"
 import { CurrentAccount } from "../limits/Memory.ts"
@@ -29,6 +30,8 @@ export class ClientSchemas {
   readonly readsAll: boolean
   /** Whether it knows every field. */
   readonly knowsAll: boolean
+  /** What `null` means in its JSON (`protocol/calls/nulls.ts`). */
+  readonly outline: string
   private readonly own: Described
   private readonly shape: Shape
   private readonly layouts: Layouts
@@ -40,6 +43,7 @@ export class ClientSchemas {
     this.own = own
     this.shape = client!
     this.layouts = new Layouts(client!)
+    this.outline = outlineOf(nullPositionsOf(client!, this.layouts))
     this.knowsAll = haveSameFields(server!, client!)
     this.readsAll = jsonDifferences(server!, client!, "").length === 0 && (this.knowsAll || !hasCheckOfFields(client!))
   }
