@@ -256,7 +256,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
 
   readonly add = (value: A, options?: SetOptions) =>
     this.base.checkedOperation("add", (tx) => {
-      const cellKey = this.cellKey(tx, value)
+      const cellKey = this.keyToStore(tx, value)
       // Guess that the element is new, which saves a round trip. The commit checks the guess.
       assumeNew(tx, this.base.items, [cellKey])
       return this.#add(tx, cellKey, timeToLiveOf(options))
@@ -264,7 +264,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
 
   readonly addMany = (values: Iterable<A>, options?: SetOptions) => {
     const add = (tx: TxView, given: ReadonlyArray<A>) => {
-      const list = given.map((value) => this.cellKey(tx, value))
+      const list = given.map((value) => this.keyToStore(tx, value))
       assumeNew(tx, this.base.items, list)
       tx.prefetch(list, [])
       return list.filter((cellKey) => this.#add(tx, cellKey, timeToLiveOf(options)))

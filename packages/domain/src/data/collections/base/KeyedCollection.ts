@@ -42,6 +42,13 @@ export class KeyedCollection<K, V> {
     return cellKey
   }
 
+  /** Like `cellKey`, for an operation that may add the key. */
+  protected keyToStore(tx: TxView, key: K): Key {
+    const cellKey = this.cellKey(tx, key)
+    this.key.refuseEncrypted(key, schemaContextOf(tx))
+    return cellKey
+  }
+
   /** Like `cellKey`, but also accepts a key of another partition if its item is here. */
   protected keyToRemove(tx: TxView, key: K): Key {
     const cellKey = this.encode(key, schemaContextOf(tx))

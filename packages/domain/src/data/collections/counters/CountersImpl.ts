@@ -66,6 +66,11 @@ export class CountersImpl<K> implements ByKey<K, any> {
     return counter
   }
 
+  #counterToStore(tx: TxView, key: K): Counter {
+    this.#key.refuseEncrypted(key, schemaContextOf(tx))
+    return this.#counterOf(tx, key)
+  }
+
   /**
    * Whether a counter has not expired. Expiry is not a commit, and so would wake no waiting transaction. So for a
    * counter that expires later, this asks to wake the transaction at that time.
@@ -109,14 +114,14 @@ export class CountersImpl<K> implements ByKey<K, any> {
   readonly add = (key: K, delta: number, options?: SetOptions) =>
     Effect.withFiber((fiber) => {
       const isAlone = attemptOf(fiber) === undefined
-      return this.#base.operation("add", (tx) => this.#add(tx, this.#counterOf(tx, key), delta, options, isAlone))
+      return this.#base.operation("add", (tx) => this.#add(tx, this.#counterToStore(tx, key), delta, options, isAlone))
     })
 
   readonly addAndGet = (key: K, delta: number, options?: SetOptions) =>
     Effect.withFiber((fiber) => {
       if (attemptOf(fiber) === undefined && delta !== 0) return this.#addAndGetAlone(key, delta, options)
       return this.#base.operation("addAndGet", (tx) => {
-        const counter = this.#counterOf(tx, key)
+        const counter = this.#counterToStore(tx, key)
         tx.prefetch([counter.count, counter.period], [])
         this.#add(tx, counter, delta, options, false)
         return tx.counter(counter.count)
@@ -126,7 +131,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
   /** `addAndGet` outside a transaction. It doesn't read the counter, and takes the sum from the commit's response. */
   #addAndGetAlone(key: K, delta: number, options: SetOptions | undefined): Effect.Effect<number, StoreError, any> {
     const add = (tx: TxView) => {
-      const counter = this.#counterOf(tx, key)
+      const counter = this.#counterToStore(tx, key)
       this.#add(tx, counter, delta, options, true)
       // `isAnew`: this transaction has removed the expired count, so the new sum is just `delta`.
       return { count: counter.count, isAnew: tx.determines(counter.count) }

@@ -7,6 +7,7 @@ import type * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { KnownFields } from "../../../backend/input/KnownFields.ts"
+import type { IsEncrypted } from "../../schema/keys/encryptedParts.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 import type { Check } from "../../schema/keys/Key.ts"
@@ -836,6 +837,8 @@ export interface Keyed<K, V>
   readonly fields?: ReadonlyArray<string> | undefined
   /** The positions of those `fields` that give `null` for an entry without a value. */
   readonly nullableFields?: ReadonlyArray<number> | undefined
+  /** Whether a value's Schema encrypts one of the `fields`. */
+  readonly isEncrypted?: IsEncrypted | undefined
   readonly key: Schema.Constraint
   readonly of: (value: V, key: K) => ReadonlyArray<unknown>
 }

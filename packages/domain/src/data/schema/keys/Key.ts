@@ -19,6 +19,7 @@ import { corrupt, invalidInput, limitExceeded, undecodable } from "../../../back
 import type { RefuseServices, WrapParts } from "../../../backend/input/hints.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { quickKeyOf } from "../fast/quickTests.ts"
+import { encryptedInKey, type IsEncrypted, wouldStoreInClear } from "./encryptedParts.ts"
 import { sortable, unorderedParts } from "./keyOrder.ts"
 import { firstPartsOf, isString, membersOf, schemaOf, wholeLengthOf } from "./keyParts.ts"
 import { findRoundTripDiff, formatDiff, mayFailOnRead, mayLose } from "../codec/readBack.ts"
@@ -104,6 +105,7 @@ export class KeyOf<K> {
   private encodeBeginning: ReturnType<typeof prefixEncoderOf> | undefined = undefined
   /** Whether a valid key may be stored in a form that `decode` refuses. */
   private readonly mayFailOnRead: boolean
+  private readonly isEncrypted: IsEncrypted | undefined
 
   /** `isDecoded` is false if stored keys are only compared, as those of an index are. */
   constructor(declared: Schema.Constraint, label: string, isDecoded = true) {
@@ -117,6 +119,7 @@ export class KeyOf<K> {
     this.encoder = Schema.encodeUnknownEffect(schema)
     this.decoder = Schema.decodeUnknownEffect(schema)
     this.mayFailOnRead = isDecoded && mayFailOnRead(declared.ast)
+    this.isEncrypted = encryptedInKey(declared)
     this.label = label
     this.ast = schema.ast
   }
@@ -138,6 +141,11 @@ export class KeyOf<K> {
     if (this.cache.size >= maxCachedKeys) this.cache = new Map()
     this.cache.set(key, encoded)
     return encoded
+  }
+
+  /** Call it before a key is stored. Throws `StoreError` (`InvalidInput`) if its Schema encrypts a part of it. */
+  refuseEncrypted(key: K, context: SchemaContext): void {
+    if (this.isEncrypted?.(key, context) === true) throw wouldStoreInClear(this.label)
   }
 
   /** Like `encode`, for one of Weft's own Schemas, which read no context. */

@@ -41,6 +41,7 @@ import { requestSearch } from "../../../expiry/pass.ts"
 import { hasExpired } from "../../../expiry/renewals.ts"
 import { tryRead } from "../../../schema/CollectionValues.ts"
 import { viewIfSufficient } from "../../../schema/migrations/keptFields.ts"
+import { wouldStoreInClear } from "../../../schema/keys/encryptedParts.ts"
 import { KeyOf } from "../../../schema/keys/Key.ts"
 import { turnOf } from "../../../../stm/contention/Contender.ts"
 import { limitsOf } from "../../../../stm/kernel/refusals.ts"
@@ -261,7 +262,12 @@ export class IndexCells<K, V> {
 
   /** Calls `of`, and encodes its keys. Throws if one is not valid. */
   protected encode(tx: TxView, value: V, key: K): ReadonlyArray<Key> {
-    return this.options.of(value, key).map((each) => this.key.encode(this.cells, each, schemaContextOf(tx)))
+    const context = schemaContextOf(tx)
+    if (this.options.isEncrypted?.(value, context) === true) throw wouldStoreInClear(this.label)
+    return this.options.of(value, key).map((each) => {
+      this.key.refuseEncrypted(each, context)
+      return this.key.encode(this.cells, each, context)
+    })
   }
 
   /** Returns the length of the key under which a cell of an entry is stored. */
