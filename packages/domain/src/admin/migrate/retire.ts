@@ -4,7 +4,8 @@
  *
  * A value does not need its schema if this process's Schema can read all of it, for example because the value lacks the
  * misspelt field. Such a value is only *renumbered*: it gets the number of this process's schema. If any value needs a
- * schema, all values of that schema stay as they are.
+ * schema, all values of that schema stay as they are. A value that lacks a field with a default is stored with it, so that
+ * a later release may change the default (`recordedDefaults.ts`).
  *
  * No process is fenced off. Instead, the schemas are marked as `retiring`, and the collection gets a new revision. That
  * makes all processes open the collection again. If one of them still writes under a marked schema, its write takes
@@ -39,6 +40,7 @@ export class Retirement {
   private readonly base: Collection<any>
   private readonly opening: Opening<any>
   private readonly valuesPerStep: number
+  private readonly storesDefaults: boolean
   /**
    * The schemas that no value has needed so far, by their *tags*: the numbers by which stored values name their schema
    * (`ValueLocations`).
@@ -46,7 +48,8 @@ export class Retirement {
   private readonly unneeded = new Map<number, Retirable>()
   private renumbered = 0
 
-  constructor(base: Collection<any>, valuesPerStep: number) {
+  constructor(base: Collection<any>, valuesPerStep: number, storesDefaults: boolean) {
+    this.storesDefaults = storesDefaults
     this.base = base
     this.opening = base.registration.openingTo("retire")
     this.valuesPerStep = valuesPerStep
@@ -56,8 +59,11 @@ export class Retirement {
   get run(): Work<number> {
     const { registration, store } = this.base
     return Effect.gen({ self: this }, function* () {
-      yield* this.withoutOpening((tx) => this.clearReadThrough(tx))
-      for (const each of yield* this.withoutOpening((tx) => registration.retirable(tx)))
+      yield* this.withoutOpening((tx) => {
+        this.clearReadThrough(tx)
+        registration.forgetLaterDefaults(tx)
+      })
+      for (const each of yield* this.withoutOpening((tx) => registration.retirable(tx, this.storesDefaults)))
         this.unneeded.set(registration.locations.tagOf(each.schema), each)
       if (this.unneeded.size === 0) return 0
       yield* this.opening.open
@@ -112,7 +118,10 @@ export class Retirement {
   /** Returns those of the items that can be renumbered, because this process's Schema reads all of their value. */
   private renumberable(tx: TxView, items: ReadonlyArray<Item>): ReadonlyArray<Item> {
     if (this.base.registration.fenceIn(tx.store).refusal !== undefined) return []
-    const readableItems = items.filter((item) => this.unneeded.get(this.tagIn(item))?.reading !== undefined)
+    const readableItems = items.filter((item) => {
+      const found = this.unneeded.get(this.tagIn(item))
+      return found?.reading !== undefined || found?.lacksDefaults === true
+    })
     const results = examineAll(this.base, tx, readableItems)
     return readableItems.filter((_, i) => isFullyReadable(results[i]!))
   }

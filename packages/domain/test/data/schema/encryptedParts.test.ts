@@ -45,7 +45,7 @@ const ciphers: Record<string, Schema.Codec<string, string | Uint8Array>> = {
 type Run = Effect.Effect<unknown, any, Store>
 
 const run = (effect: Run, store: Layer.Layer<Store, unknown> = Store.layerMemory) =>
-  Effect.runPromise(Effect.provide(effect, [store, Logger.layer([])]))
+  Effect.runPromise(Effect.provide(Effect.asVoid(effect), [store, Logger.layer([])]))
 
 const isStoredInClear = Effect.gen(function* () {
   const { engine } = yield* Store

@@ -1,11 +1,16 @@
 /** Finds the defaults of a Schema: the values that it decodes for fields that a stored value lacks. */
+import * as Formatter from "effect/Formatter"
 import { memoize } from "effect/Function"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
+import { contentText } from "../../../backend/content.ts"
 import * as Shape from "../../../core/values/Shape.ts"
 import { missingFields } from "../../../core/values/ShapeDifference.ts"
+import { childrenOf } from "../../../core/values/ShapeLayout.ts"
+import type { Codec } from "../codec/Codec.ts"
 import { runForCaller, type SchemaContext } from "../synchronous.ts"
+import { waitPast, wallMillis } from "./laterMillisecond.ts"
 
 /** Wraps one field in a struct. Decoding `{}` with it gives the field's default. */
 export type FieldWrapper = Schema.Codec<{ readonly field: unknown }, object>
@@ -31,20 +36,53 @@ export const defaultOf = (inStruct: FieldWrapper | undefined, context: SchemaCon
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
 }
 
-/** Returns the shape of a Schema, and its fields that may have a default, at any depth. */
+/** Lists the fields of a shape, at any depth, with their paths. A struct's `_tag` tells the members of a union apart. */
+const pathsIn = (shape: Shape.Shape, path: string): ReadonlyArray<readonly [Shape.Field, string]> => {
+  if (shape.t !== "struct") return childrenOf(shape).flatMap((child) => pathsIn(child, path))
+  const tag = shape.fields["_tag"]?.shape
+  const own = tag?.t === "literal" ? `${path}(${tag.value})` : path
+  return [
+    ...Object.entries(shape.fields).flatMap(([name, field]) => [
+      [field, `${own}.${name}`] as const,
+      ...pathsIn(field.shape, `${own}.${name}`)
+    ]),
+    ...shape.index.flatMap(([, entry]) => pathsIn(entry, own))
+  ]
+}
+
+/** Returns the shape of a Schema, and its fields that may have a default, at any depth. `plain` ones are just optional. */
 const fieldsWithDefaults = memoize((root: SchemaAST.AST) => {
   const { properties, shape } = Shape.withLinks({ ast: root })
   const fields = [...properties]
     .filter(([field]) => field.optional && field.shape.t === "coded")
     .map(([field, property]) => ({ field, property, inStruct: structWith(property.type) }))
-  return { shape, fields }
+  const plain = [...properties].flatMap(([field, { type }]) =>
+    SchemaAST.isOptional(type) && !field.mayBeOmitted ? [field] : []
+  )
+  return { shape, fields, plain, missingIn: memoize((stored: Shape.Shape) => missingFields(stored, shape)) }
 })
 
 export const hasDefault = (ast: SchemaAST.AST): boolean => fieldsWithDefaults(ast).fields.length > 0
 
-export interface Default {
+/** Whether the values of a stored shape may lack a field for which a Schema may have a default. */
+export const lacksDefaults = (ast: SchemaAST.AST, stored: Shape.Shape): boolean => {
+  const { fields, missingIn } = fieldsWithDefaults(ast)
+  return fields.some(({ field }) => missingIn(stored).has(field))
+}
+
+/** Returns the paths of the optional fields without a default that a stored shape lacks. */
+export const absentPaths = (ast: SchemaAST.AST, stored: Shape.Shape): ReadonlyArray<string> => {
+  const { missingIn, plain, shape } = fieldsWithDefaults(ast)
+  return pathsIn(shape, "value").flatMap(([field, path]) =>
+    plain.includes(field) && missingIn(stored).has(field) ? [path] : []
+  )
+}
+
+interface Default {
   /** The name of its field. Several structs of a Schema may have a field of that name. */
   readonly name: string
+  /** Such as `value.address.country`. */
+  readonly path: string
   readonly value: unknown
   readonly computeAgain: () => unknown
   /** Whether the Schema itself may write a value without the field, as with `encodingStrategy: "omit"`. */
@@ -54,9 +92,9 @@ export interface Default {
 }
 
 /** Computes the defaults of a Schema, at any depth. */
-export const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): ReadonlyArray<Default> => {
-  const { fields, shape } = fieldsWithDefaults(ast)
-  const missingIn = memoize((stored: Shape.Shape) => missingFields(stored, shape))
+const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): ReadonlyArray<Default> => {
+  const { fields, missingIn, shape } = fieldsWithDefaults(ast)
+  const paths = new Map(pathsIn(shape, "value"))
   return fields.flatMap(({ field, inStruct, property }) => {
     const compute = () => Option.getOrUndefined(defaultOf(inStruct, context))
     const value = compute()
@@ -64,6 +102,7 @@ export const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): Readonly
     const isWritten = isLeftOut(inStruct, value, context) === false
     return {
       name: String(property.name),
+      path: paths.get(field) ?? String(property.name),
       value,
       computeAgain: compute,
       mayBeOmitted: !isWritten || SchemaAST.isOptional(property.type),
@@ -71,3 +110,33 @@ export const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): Readonly
     }
   })
 }
+
+/**
+ * Returns a default value as text. `Formatter` redacts secrets, and so would hide that a secret has changed. So it is
+ * only the fallback for opaque objects. The store gets only a hash of the text.
+ */
+const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
+
+export interface ComputedDefault extends Default {
+  readonly text: string
+  /** False for a random token or the current time. Their values differ in each process, although no code has changed. */
+  readonly isConstant: boolean
+}
+
+const computeDefaults = ({ schema }: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
+  const defaults = defaultsIn(schema.ast, context)
+  // Let the clock advance, so that a default that is the current time differs when it is computed again.
+  if (defaults.length > 0) waitPast(wallMillis())
+  return defaults.map((each) => {
+    const text = textOf(each.value)
+    return { ...each, text, isConstant: text === textOf(each.computeAgain()) }
+  })
+}
+
+const defaultsByStore = memoize((context: SchemaContext) =>
+  memoize((codec: Codec<any>) => computeDefaults(codec, context))
+)
+
+/** Returns the defaults of a codec, at any depth. They are computed once for each store. */
+export const computedDefaultsOf = (codec: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> =>
+  defaultsByStore(context)(codec)

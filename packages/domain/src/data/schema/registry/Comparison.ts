@@ -113,6 +113,8 @@ export interface Retirable {
    * the application's schema number.
    */
   readonly reading: Reading | undefined
+  /** Set if the application reads its values as they are, and they lack a default that it would store. */
+  readonly lacksDefaults?: boolean
 }
 
 export interface UnusedMigration {

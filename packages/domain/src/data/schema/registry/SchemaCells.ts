@@ -59,6 +59,15 @@ export interface History extends RecordedMigrations {
   readonly droppedIn: number
   /** Set once this name has been counted in `SystemKeys.droppedNames`. */
   readonly isCounted?: true
+  /** The defaults with which values are read that lack a field (`recordedDefaults.ts`). */
+  readonly defaults?: ReadonlyArray<RecordedDefault>
+}
+
+/** The hash of the default that the values of the schema `number` get for the field at `path`. */
+export interface RecordedDefault {
+  readonly number: number
+  readonly path: string
+  readonly hash: number
 }
 
 /**

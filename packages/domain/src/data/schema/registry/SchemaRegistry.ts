@@ -7,8 +7,8 @@
  * that write's transaction. Later writes read no schema. So if a release is rolled back before it has written, it
  * leaves no schema that could confuse the older release.
  *
- * There is one thing that opening does write. It records the migrations that convert stored values, because a later
- * release must not read these values without them.
+ * Opening does record the migrations and the defaults with which it reads stored values, because a later release must
+ * read these values in the same way.
  *
  * Each handle of a collection has one `Registration`, which also implements `Operation.Opening`. Each sub-schema, such
  * as that of a job queue's results, has its own. A *fence* says whether this process may still write after a `migrate`
@@ -31,6 +31,7 @@ import { describe } from "../../../core/values/ShapeDifference.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { maxSchemaNumber, schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { hasSameContent } from "../../../core/values/ValueMetadata.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { Opening } from "../../../stm/kernel/OperationSpec.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -58,8 +59,17 @@ import {
   wasDropped,
   wasMigrated
 } from "./revision.ts"
+import { hasDefault } from "../migrations/defaults.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "../migrations/Migration.ts"
 import type { ValueReader } from "../newer/newerValues.ts"
+import {
+  changedDefaults,
+  defaultHasChanged,
+  defaultsFor,
+  lacksStorableDefault,
+  withDefaults,
+  withoutUnknownDefaults
+} from "./recordedDefaults.ts"
 import * as SchemaCells from "./SchemaCells.ts"
 import { cellsOf, hasValueOf, type ValueLocations } from "./valueCells.ts"
 import { noteWrite, reopen, type WriteFence } from "../../../stm/fences/writeFences.ts"
@@ -120,6 +130,8 @@ export interface Findings {
   readonly unknownFields: ReadonlyArray<string>
   /** The migrations that the store must record before the application reads. */
   readonly unrecorded: ReturnType<Comparison["unrecorded"]>
+  /** The defaults with which the application reads stored values. */
+  readonly defaults: ReadonlyArray<SchemaCells.RecordedDefault>
 }
 
 /**
@@ -138,6 +150,7 @@ interface Opened {
   readonly store: object
   readonly comparison: Comparison
   readonly verdicts: ReadonlyArray<Verdict>
+  readonly defaults: Findings["defaults"]
   readonly revision: number
   /** The cell of the revision. */
   readonly cell: Cell | undefined
@@ -223,9 +236,10 @@ export class Registration {
     return Effect.gen({ self: this }, function* () {
       const subSchemas = purpose === "use" ? (this.options.subSchemas ?? []) : []
       const opened = Effect.forEach(subSchemas, ({ open }) => open, { concurrency: "unbounded" })
-      const { mismatches, schemas, store, unknownFields, unrecorded, unusedMigrations } = yield* subSchemas.length === 0
+      const findings = yield* subSchemas.length === 0
         ? this.inspect(purpose)
-        : Effect.zipWith(this.inspect(purpose), opened, (findings) => findings, { concurrent: true })
+        : Effect.zipWith(this.inspect(purpose), opened, (own) => own, { concurrent: true })
+      const { comparison, defaults, mismatches, schemas, store, unknownFields, unrecorded, unusedMigrations } = findings
       if (mismatches.length > 0)
         return yield* removeSeriesIfDropped(mismatches[0]!, (yield* this.options.store).engine.context)
       // If a sub-schema is fenced off, all writes to the collection are refused. Otherwise a worker whose results are
@@ -236,6 +250,8 @@ export class Registration {
       if (purpose === "check" && this.openedForUseIn(store) !== undefined) return yield* this.open
       const isDryRun = purpose === "check" || purpose === "retire"
       if (unrecorded.shapes.length > 0 && !isDryRun) yield* this.recordMigrations(unrecorded.isInvisible)
+      const { history } = comparison.stored
+      if (!isDryRun && withDefaults(history, defaults) !== history) yield* this.recordDefaults(history, defaults)
       this.schemasByStore.set(store, schemas)
       // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
       // result from its cache.
@@ -278,6 +294,23 @@ export class Registration {
       if (!isRequired) return Effect.void
       return Effect.fail(error.reason._tag === "Denied" ? cannotRecord(this.name) : error)
     })
+  }
+
+  /** Like `recordMigrations`. `seen` is the history with which the opening has compared these defaults. */
+  private recordDefaults(seen: SchemaCells.History, defaults: Findings["defaults"]): Effect.Effect<void, never, any> {
+    const write = Operation.make(this.options.store, `${this.name}.open`, (tx) => {
+      const { own, stored } = this.compare(tx)
+      const { history } = stored
+      const next = withDefaults(history, defaults)
+      const changed = changedDefaults(history, defaults)
+      // Another release may have recorded its defaults meanwhile. They stay, and the next opening compares with them.
+      if (next === history || history.isDropping || history.droppedIn !== seen.droppedIn) return
+      if (changed.length > changedDefaults(seen, defaults).length) return
+      // A process with the earlier default must not go on to write values that leave it out.
+      if (changed.some(({ number }) => number === own?.number)) raiseRevision(tx, this.name)
+      this.writeHistory(tx, next)
+    })
+    return Effect.ignore(write)
   }
 
   readonly fenceIn = (store: object): WriteFence => this.schemasIn(store).fence
@@ -357,11 +390,19 @@ export class Registration {
       const value = tx.get(key)
       const cell = value && { value, version: tx.versionOf(key) }
       const firstSchema = this.firstSchema(tx, comparison.stored)
-      return { store: tx.store, comparison, verdicts, revision: tx.counter(key), cell, firstSchema }
+      const defaults = this.defaultsIn(tx, comparison)
+      return { store: tx.store, comparison, verdicts, defaults, revision: tx.counter(key), cell, firstSchema }
     })
     return Effect.flatMap(compared, (opened) => {
       const { comparison, verdicts } = opened
-      const all = mustMigrateFirst && purpose === "use" ? this.refuseMigrated(comparison, verdicts) : verdicts
+      const changed = changedDefaults(comparison.stored.history, opened.defaults)
+      const all = (mustMigrateFirst && purpose === "use" ? this.refuseMigrated(comparison, verdicts) : verdicts).map(
+        (verdict) => {
+          const field = changed.find(({ number }) => number === verdict.number)
+          if (field === undefined || verdict.mismatch !== undefined) return verdict
+          return { ...verdict, mismatch: defaultHasChanged(this, field), dependsOnValues: true }
+        }
+      )
       // Ordinary writes may have replaced all values of an old schema. Unlike `migrate`, they don't mark it as retired.
       // So only a search through the collection can tell whether a value is left.
       const isRejected = ({ dependsOnValues, mismatch, number }: Verdict) =>
@@ -369,6 +410,18 @@ export class Registration {
       return Effect.map(Effect.filter(all, isRejected), (refused) =>
         this.findings({ ...opened, verdicts: all }, refused, purpose)
       )
+    })
+  }
+
+  /** Returns the defaults with which this process reads the values of the schemas in use. */
+  private defaultsIn(tx: TxView, comparison: Comparison): Findings["defaults"] {
+    const { codec: own } = this.options
+    if (own === undefined || this.isAdopted) return []
+    const hasDefaults = hasDefault(own.schema.ast) || this.migrations.some(({ from }) => hasDefault(from.ast))
+    if (!hasDefaults && comparison.stored.history.defaults === undefined) return []
+    return comparison.inUse.flatMap((schema) => {
+      const codec = comparison.migrationsFrom(schema)[0]?.codec ?? own
+      return defaultsFor({ ...schema, codec }, schemaContextOf(tx))
     })
   }
 
@@ -423,9 +476,38 @@ export class Registration {
     })
   }
 
-  /** Returns the schemas that `migrate` retires if no value needs them. */
-  retirable(tx: TxView): ReadonlyArray<Retirable> {
-    return this.isAdopted ? [] : this.compare(tx).retirable
+  /**
+   * Returns the schemas that `migrate` retires if no value needs them. With `storesDefaults`, that includes those whose
+   * values only lack a default.
+   */
+  retirable(tx: TxView, storesDefaults: boolean): ReadonlyArray<Retirable> {
+    if (this.isAdopted) return []
+    const comparison = this.compare(tx)
+    const { codec } = this.options
+    const lacking = (storesDefaults && codec !== undefined ? comparison.inUse : []).flatMap(({ number, shape }) => {
+      const schema = comparison.stored.registered.find((each) => each.number === number)!
+      const isStorable =
+        lacksStorableDefault(codec!, shape, schemaContextOf(tx)) && comparison.verdictOn(schema).reading === undefined
+      return isStorable ? [{ schema, isBlocking: false, reading: undefined, lacksDefaults: true }] : []
+    })
+    return [...comparison.retirable, ...lacking]
+  }
+
+  /**
+   * For `migrate` after a rollback: forgets the defaults with which a later release has read this release's values. The
+   * next release may then choose others.
+   */
+  forgetLaterDefaults(tx: TxView): void {
+    const comparison = this.compare(tx)
+    const { history, registered } = comparison.stored
+    if (this.isAdopted || history.defaults === undefined) return
+    const own = registered.filter((schema) => comparison.verdictOn(schema).reading === undefined)
+    const next = withoutUnknownDefaults(
+      history,
+      own.map(({ number }) => number),
+      this.defaultsIn(tx, comparison)
+    )
+    if (next !== history) this.writeHistory(tx, next)
   }
 
   /** Whether `migrate` has fenced off this Schema for processes that start now. */
@@ -525,6 +607,7 @@ export class Registration {
       comparison,
       unknownFields: comparison.unknownFields(verdicts),
       unrecorded: comparison.unrecorded(verdicts),
+      defaults: opened.defaults,
       mismatches,
       lackingMigrations: Effect.map(
         Effect.filter(verdicts, ({ lacksMigration, number }) =>
@@ -595,7 +678,14 @@ export class Registration {
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
     const { own } = comparison
     const { number } = own ?? (schemas.registered = this.addSchema(tx, registered))
-    const next = this.historyAfterWrite(history, number)
+    const { codec } = this.options
+    const omitted =
+      codec === undefined || this.isAdopted || !hasDefault(codec.schema.ast)
+        ? []
+        : defaultsFor({ codec, number, shape: codec.shape }, schemaContextOf(tx))
+    const [changed] = comparison.isInUse(number) ? changedDefaults(history, omitted) : []
+    if (changed !== undefined) throw defaultHasChanged(this, changed)
+    const next = withDefaults(this.historyAfterWrite(history, number), omitted)
     // Older processes must learn of this schema before they overwrite one of its values.
     if ((own === undefined || !comparison.isInUse(number)) && comparison.inUse.length > 0) raiseRevision(tx, this.name)
     // After a drop the history is always written, because other processes watch it for the first schema
@@ -726,6 +816,9 @@ export class Registration {
     const isNewRelease = known === undefined && mayHideParts(reading)
     const mayReopen = this.options.mustMigrateFirst !== true || reading?.how === "newer"
     if (mayReopen && (isNewRelease || comparison.unrecorded([verdict]).isInvisible)) reopen(tx, schemas.fence)
+    // Only an opening records the defaults that these values need, and compares them.
+    const needed = known === undefined ? this.defaultsIn(tx, comparison).filter((each) => each.number === number) : []
+    if (mayReopen && withDefaults(history, needed) !== history) reopen(tx, schemas.fence)
     schemas.readings.set(number, verdict)
     return reading
   }

@@ -6,15 +6,11 @@
  * A default decides the index keys of the entries that don't store its field. So a default is part of the fingerprint
  * only if a stored Schema may lack that field. The same code can therefore have another fingerprint in each store.
  */
-import * as Formatter from "effect/Formatter"
-import { memoize } from "effect/Function"
-import { contentText } from "../../../../backend/content.ts"
 import { murmur3 } from "../../../../core/keys/murmur3.ts"
 import { fieldOf } from "../../../../core/values/Shape.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Codec } from "../../../schema/codec/Codec.ts"
-import { type Default, defaultsIn, hasDefault } from "../../../schema/migrations/defaults.ts"
-import { waitPast, wallMillis } from "../../../schema/migrations/laterMillisecond.ts"
+import { type ComputedDefault, computedDefaultsOf, hasDefault } from "../../../schema/migrations/defaults.ts"
 import type { Collection } from "../../base/Collection.ts"
 import { areFieldsKept, type DefaultHashes, type Fingerprint, topLevelFieldsOf } from "./IndexRegistry.ts"
 import type { Keyed } from "../MapTypes.ts"
@@ -30,34 +26,6 @@ export const hashOfCode = (functions: ReadonlyArray<unknown>): number =>
     functions.map((each) => String(each).replace(/(["'`])(?:\\.|(?!\1)[^\\])*\1|\s+/g, (part) => part.trim())).join()
   )
 
-/**
- * Returns a default value as text. `Formatter` redacts secrets, and so would hide that a secret has changed. So it is
- * only the fallback for opaque objects. The store gets only a hash of the text.
- */
-const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
-
-interface ComputedDefault extends Default {
-  readonly text: string
-  /** False for a random token or the current time. Their values differ in each process, although no code has changed. */
-  readonly isConstant: boolean
-}
-
-const computeDefaults = ({ schema }: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
-  const defaults = defaultsIn(schema.ast, context)
-  // Let the clock advance, so that a default that is the current time differs when it is computed again.
-  if (defaults.length > 0) waitPast(wallMillis())
-  return defaults.map((each) => {
-    const text = textOf(each.value)
-    return { ...each, text, isConstant: text === textOf(each.computeAgain()) }
-  })
-}
-
-const defaultsByStore = memoize((context: SchemaContext) =>
-  memoize((codec: Codec<any>) => computeDefaults(codec, context))
-)
-
-const defaultsOf = (codec: Codec<any>, context: SchemaContext) => defaultsByStore(context)(codec)
-
 const hashesByField = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes =>
   Object.fromEntries(
     Array.from(
@@ -67,7 +35,7 @@ const hashesByField = (defaults: ReadonlyArray<ComputedDefault>): DefaultHashes 
   )
 
 export const defaultHashesOf = (codec: Codec<any>, context: SchemaContext): DefaultHashes =>
-  hashesByField(defaultsOf(codec, context))
+  hashesByField(computedDefaultsOf(codec, context))
 
 /**
  * Returns the defaults that stored entries may need. `own` has those of the map's Schema, and `old` those of the
@@ -78,7 +46,7 @@ const neededDefaults = (tx: TxView, { codec, registration }: Collection<any>) =>
   const neededBy = (reader: Codec<any>) => {
     const read = stored.filter(({ migration }) => (migration?.codec ?? codec) === reader)
     if (read.length === 0 && reader !== codec) return []
-    return defaultsOf(reader, schemaContextOf(tx)).filter(
+    return computedDefaultsOf(reader, schemaContextOf(tx)).filter(
       (each) => each.mayBeOmitted || read.some(({ shape }) => each.isMissingIn(shape))
     )
   }
