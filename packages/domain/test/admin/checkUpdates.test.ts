@@ -184,9 +184,14 @@ it.effect("an index read fails with SchemaMismatch after a default has changed, 
     yield* mapOf(Named).getAndSet(100, { name: "Ada" })
     for (const name of ["field", "of"] as const) yield* gives(usersWith("free").by[name].count({ equals: "free" }), 1)
     const basic = { equals: "basic" }
-    for (const name of ["field", "of"] as const)
-      yield* fails(usersWith("basic").by[name].count(basic), "SchemaMismatch", /a default .*`version: 2`/)
-    yield* gives(usersWith("basic", 2).by.field.count(basic), 1)
+    for (const version of [1, 2])
+      yield* fails(
+        usersWith("basic", version).by.field.count(basic),
+        "SchemaMismatch",
+        /another default for value.plan/
+      )
+    yield* Migrations.migrate(usersWith("free"))
+    for (const name of ["field", "of"] as const) yield* gives(usersWith("basic").by[name].count({ equals: "free" }), 1)
   }).pipe(inMemory)
 )
 

@@ -1,6 +1,6 @@
 /**
- * An index must notice when a decoding default of the Schema changes, because that changes the keys of entries that
- * lack the field. Reads of the index then fail until its `version` is raised. A "pass" compares the whole map with its
+ * If the store has not recorded a decoding default, an index must notice when it changes, because that changes the keys
+ * of entries that lack the field. Reads of the index then fail until its `version` is raised. A "pass" compares the whole map with its
  * index. Each `run` is a new process, and time is simulated.
  */
 import { Effect, Logger, Redacted, Schema } from "effect"
@@ -8,6 +8,7 @@ import { expect, it } from "vitest"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { DMap, Migrations, type Store } from "../../../src/index.ts"
 import { Sim } from "../../../testing/Sim.ts"
+import { forgetDefaults } from "../../support/collections/forgetDefaults.ts"
 import { fails, gives } from "../../support/collections/migrationLaws.ts"
 import * as FarStore from "../../support/FarStore.ts"
 
@@ -24,7 +25,10 @@ const [size, oldKey] = [800, 700]
 const test = (name: string, steps: (run: InProcess) => Generator<Effect.Effect<any, unknown>, void>) =>
   it(name, () => {
     const far = FarStore.remote(MemoryBackend.make())
-    const run: InProcess = (work) => Effect.scoped(Effect.flatMap(FarStore.openProcess(far), (each) => each.run(work)))
+    const run: InProcess = (work) =>
+      Effect.scoped(
+        Effect.flatMap(FarStore.openProcess(far), (each) => each.run(Effect.andThen(forgetDefaults("users"), work)))
+      )
     return new Sim({ seed: 1 }).run(Effect.gen(() => steps(run)).pipe(Effect.provide(Logger.layer([])), Effect.orDie))
   })
 
@@ -184,10 +188,12 @@ test("releases with different defaults do not share an unfinished index build", 
 })
 
 test("two releases that migrate do not keep rebuilding each other's index", function* (run) {
+  // `migrate` would store any other default.
+  const value = (plan: string) => Schema.Struct({ name: text, plan: omitted(plan)(text) })
   yield* run(withOldEntry)
-  for (const plan of ["free", "basic"]) yield* run(Migrations.migrate(indexed(withDefaultPlan(plan))))
-  yield* run(refuses(Migrations.migrate(indexed(withDefaultPlan("free")))))
-  yield* run(fails(count(indexed(withDefaultPlan("free")), "free"), "SchemaMismatch", /another default for "plan"/))
-  yield* run(gives(count(indexed(withDefaultPlan("free"), { version: 2 }), "free"), 1))
-  yield* run(gives(passOf(gives(count(indexed(withDefaultPlan("basic")), "basic"), 1)), "never"))
+  for (const plan of ["free", "basic"]) yield* run(Migrations.migrate(indexed(value(plan))))
+  yield* run(refuses(Migrations.migrate(indexed(value("free")))))
+  yield* run(fails(count(indexed(value("free")), "free"), "SchemaMismatch", /another default for "plan"/))
+  yield* run(gives(count(indexed(value("free"), { version: 2 }), "free"), 1))
+  yield* run(gives(passOf(gives(count(indexed(value("basic")), "basic"), 1)), "never"))
 })

@@ -67,7 +67,7 @@ const deployed = Effect.gen(function* () {
   }, Effect.scoped)
 })
 
-it("no write waits for a pass after a migration was deleted or `of` was minified, and one pass is enough", () =>
+it("no write that keeps its unique key waits for a pass after a migration was deleted or `of` was minified, and one pass is enough", () =>
   inSim(
     Effect.gen(function* () {
       const start = yield* deployed
@@ -89,13 +89,30 @@ it("a changed index key outside the sample is logged as an error, and fails the 
     Effect.gen(function* () {
       const start = yield* deployed
       expect((yield* start(lowerCase)).write).toBe("Success")
-      expect(errors).toEqual([expect.stringMatching(/is stopped.*may have added duplicates.*entry 2900/)])
+      expect(errors).toEqual([expect.stringMatching(/is stopped.*entry 2900/)])
       expect(yield* start(lowerCase)).toMatchObject({ write: "Failure", inBackground: 0 })
       const { inBackground, waitedFor, write } = yield* start(original)
       expect([write, waitedFor + inBackground >= count]).toEqual(["Success", true])
     }).pipe(Effect.provide(Logger.layer([logger])))
   )
 })
+
+it.each([
+  ["is refused if `of` gives other keys", lowerCase, "ada", "SchemaMismatch"],
+  ["finds its duplicate", minified, "Ada", "NotUnique"],
+  ["succeeds", minified, "Bob", undefined]
+] as const)("after the text of `of` has changed, a write that takes a unique key %s", (_, of, email, expected) =>
+  inSim(
+    Effect.gen(function* () {
+      const far = FarStore.remote(MemoryBackend.make())
+      const [old, next] = [yield* FarStore.openProcess(far), yield* FarStore.openProcess(far)]
+      const userOf = (i: number) => [i, { email: i === 1_100 ? "Ada" : `${i}`, plan: "free" }] as const
+      yield* old.run(usersOf(original).setMany(Array.from({ length: 1_200 }, (_, i) => userOf(i))))
+      const written = next.run(usersOf(of).set(2_000, { email, plan: "free" }))
+      expect(yield* Effect.catch(written, ({ reason }) => Effect.succeed(reason._tag))).toBe(expected)
+    }).pipe(Effect.provide(Logger.layer([])))
+  )
+)
 
 it.each([
   ["stops an index that the new code has corrupted", "Bob", "SchemaMismatch"],
@@ -105,7 +122,8 @@ it.each([
     Effect.gen(function* () {
       const far = FarStore.remote(MemoryBackend.make())
       const [old, next] = [yield* FarStore.openProcess(far), yield* FarStore.openProcess(far)]
-      const [users, withChangedKeys] = [usersOf(original), usersOf(lowerCase)]
+      const notUnique = (of: Of) => DMap.indexed("users", { key, value: After, indexes: { email: { key: text, of } } })
+      const [users, withChangedKeys] = [notUnique(original), notUnique(lowerCase)]
       const userOf = (i: number) => [i, { email: i === 1_100 ? "Ada" : `${i}`, plan: "free" }] as const
       yield* old.run(users.setMany(Array.from({ length: 1_200 }, (_, i) => userOf(i))))
       yield* next.run(withChangedKeys.set(800, { email, plan: "free" }))
@@ -195,8 +213,10 @@ inServerless(
     yield* Effect.replicateEffect(call(minified), 2)
     const fiber = yield* Effect.forkChild(call(minified, slow.backend))
     yield* slow.hasStalled
-    yield* inProcess(usersOf(lowerCase).set(300, { email: "Bob", plan: "free" }))
-    expect(yield* Effect.replicateEffect(call(lowerCase), 3)).toEqual([5, "SchemaMismatch", "SchemaMismatch"])
+    // A write that takes a key would wait for the whole pass, so this one takes none.
+    const withoutBob: Of = (e) => (e.email === "Bob" ? [] : counted(e.email.toLowerCase()))
+    yield* inProcess(usersOf(withoutBob).set(300, { email: "Bob", plan: "free" }))
+    expect(yield* Effect.replicateEffect(call(withoutBob), 3)).toEqual([5, "SchemaMismatch", "SchemaMismatch"])
     yield* Effect.andThen(slow.resume, Fiber.join(fiber))
     expect(yield* call(minified)).toBe("SchemaMismatch")
   }

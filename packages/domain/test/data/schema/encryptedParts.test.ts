@@ -143,6 +143,25 @@ it("a new index stores no encrypted field of the existing entries, which stay re
     })
   ))
 
+it("what was stored in clear before can still be found and removed", () =>
+  run(
+    Effect.gen(function* () {
+      const handles = (email: Schema.Codec<string, string>) => ({
+        set: DSet.make("set", { value: email }),
+        map: DMap.indexed("map", { key, value: Schema.Struct({ email }), indexes: { email: { fields: ["email"] } } })
+      })
+      const asText = ciphers["a random IV, as text"] as Schema.Codec<string, string>
+      const fixed = (text: string) => Buffer.from(encrypt(text, 0)).toString("hex")
+      const before = handles(transforming(Schema.String, Schema.String, fixed, Schema.decodeSync(asText)))
+      yield* Effect.all([before.set.add(secret), before.map.set(1, { email: secret })])
+      const { map, set } = handles(asText)
+      expect(yield* Effect.isFailure(map.set(2, { email: secret }))).toBe(true)
+      expect([yield* set.has(secret), yield* map.by.email.keys({ equals: secret })]).toEqual([true, [1]])
+      yield* Effect.all([set.remove(secret), map.remove(1)])
+      expect(yield* isStoredInClear).toBe(false)
+    })
+  ))
+
 it("a store that encrypts is refused, and one that does not keeps its keys", async () => {
   const Encrypts = Context.Reference("Encrypts", { defaultValue: () => false })
   const encode = SchemaGetter.transformEffect((text: string) =>

@@ -63,7 +63,7 @@ const kinds: Record<string, Kind> = {
         h.add("", { id: "a" }),
         h.process(() => Effect.succeed(ada))
       ),
-    read: (h) => h.result("a")
+    read: (h) => h.awaitResult("a")
   }
 }
 

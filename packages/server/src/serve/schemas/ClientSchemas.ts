@@ -10,7 +10,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type { AST } from "effect/SchemaAST"
 import { murmur3 } from "@weft/domain/core/keys/murmur3"
-import type { Shape } from "@weft/domain/core/values/Shape"
+import { forWire, type Shape } from "@weft/domain/core/values/Shape"
 import { jsonDifferences } from "@weft/domain/core/values/ShapeDifference"
 import { Layouts } from "@weft/domain/core/values/ShapeLayout"
 import { docChildOf } from "@weft/domain/internal/client"
@@ -32,13 +32,13 @@ export class ClientSchemas {
   readonly knowsAll: boolean
   /** What `null` means in its JSON (`protocol/calls/nulls.ts`). */
   readonly outline: string
-  private readonly own: Described
+  private readonly own: Pick<Described, "fields" | "signature">
   private readonly shape: Shape
   private readonly layouts: Layouts
   private readonly pairings: Partial<Record<Purpose, Pairing>> = {}
 
   /** Throws if the text is malformed. */
-  constructor(own: Described, text: string) {
+  constructor(own: Pick<Described, "fields" | "signature">, text: string) {
     const [server, client] = [own.signature().text, text].map((each) => (JSON.parse(each) as Shapes).payload)
     this.own = own
     this.shape = client!
@@ -48,13 +48,24 @@ export class ClientSchemas {
     this.readsAll = jsonDifferences(server!, client!, "").length === 0 && (this.knowsAll || !hasCheckOfFields(client!))
   }
 
+  private shapeAt(path: Path): Shape | undefined {
+    return path.reduce<Shape | undefined>((above, key) => {
+      const struct = above && this.layouts.members(above).find((member) => member.t === "struct")
+      return struct && (Object.hasOwn(struct.fields, key) ? struct.fields[key]!.shape : struct.index[0]?.[1])
+    }, this.shape)
+  }
+
+  /** Whether the client knows a path that the server has, but not all fields below it. */
+  lacksFieldsAt([root, ...keys]: Path): boolean {
+    const shape = this.shapeAt([root, ...keys])
+    const ast = keys.reduce((above: AST, key) => docChildOf(above, key)!, this.own.fields[root]!.ast)
+    return shape !== undefined && !haveSameFields(forWire({ ast }), shape)
+  }
+
   /** Returns the server's Schema at a path, rewritten for this client. Throws if either side lacks that path. */
   schemaAt([root, ...keys]: Path, purpose: Purpose): Schema.Codec<unknown, unknown, any, any> {
     const ast = keys.reduce((above: AST, key) => docChildOf(above, key)!, this.own.fields[root]!.ast)
-    const shape = [root, ...keys].reduce((above, key) => {
-      const { fields, index } = this.layouts.members(above).find((member) => member.t === "struct")!
-      return Object.hasOwn(fields, key) ? fields[key]!.shape : index[0]![1]
-    }, this.shape)
+    const shape = this.shapeAt([root, ...keys])!
     const pairing = (this.pairings[purpose] ??= new Pairing(this.layouts, purpose, mayRecover(this.shape)))
     return Schema.make(pairing.pair(ast, shape))
   }
@@ -89,6 +100,13 @@ const remember = (own: Described, connection: object, given: string) => {
     connections.set(connection, signatures.set(own, { digest, text }))
     return clientOf(own, text)
   })
+}
+
+/** Returns the outline of a client that sends none, if it has sent its signature on this connection. */
+export const rememberedOutline = (own: Described, connection: object): string | undefined => {
+  const known = connections.get(connection)?.get(own)
+  const client = known && clientOf(own, known.text)
+  return typeof client === "object" ? client.outline : undefined
 }
 
 const equal = Effect.succeed<Client>("equal")

@@ -700,8 +700,8 @@ export interface IndexOptions<D, K, V> {
    *
    * If you forget to raise it, reads fail with `SchemaMismatch`, but perhaps not immediately. A process notices that
    * the source text of `of` or of a migration is new. It then compares the index with 500 entries immediately, and with
-   * the rest in the background. Until it finds the difference, reads may be wrong, and a unique index may admit
-   * duplicates. The text does not show a change in the functions that `of` calls, nor in the transformations of the
+   * the rest in the background. Until it finds the difference, reads may miss entries, and a write that takes a
+   * unique key waits. The text does not show a change in the functions that `of` calls, nor in the transformations of the
    * values' Schema. `Migrations.check` finds these, too.
    */
   readonly version?: number | undefined

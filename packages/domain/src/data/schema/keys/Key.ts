@@ -105,7 +105,8 @@ export class KeyOf<K> {
   private encodeBeginning: ReturnType<typeof prefixEncoderOf> | undefined = undefined
   /** Whether a valid key may be stored in a form that `decode` refuses. */
   private readonly mayFailOnRead: boolean
-  private readonly isEncrypted: IsEncrypted | undefined
+  /** Unset if the Schema transforms nothing. */
+  readonly isEncrypted: IsEncrypted | undefined
 
   /** `isDecoded` is false if stored keys are only compared, as those of an index are. */
   constructor(declared: Schema.Constraint, label: string, isDecoded = true) {

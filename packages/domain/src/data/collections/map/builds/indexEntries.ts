@@ -110,7 +110,7 @@ const readEntry = (index: Index, tx: TxView, entrySuffix: Key): IndexedEntry => 
   return {
     entrySuffix,
     isLive: value !== undefined && !index.base.isExpired(tx, value, cellKey),
-    found: index.cellsToRead(tx, cellKey, value)
+    found: index.ifStorable(tx, cellKey, value, index.cellsToRead(tx, cellKey, value))
   }
 }
 

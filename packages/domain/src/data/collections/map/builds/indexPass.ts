@@ -51,10 +51,15 @@ const readPage = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, after
   const entries = tx.range({ start: successor(items + after), end: prefixEnd(items), limit })
   // `failed` has the suffixes of the entries whose cells this process can't compute.
   const expected = indexes.map((index) => ({ index, postings: Array<Key>(), failed: Array<Key>() }))
+  // A verification stores no cells, and must not stop the reads of those that exist.
+  const isNew = new Set(
+    indexes.filter(({ hasTransformedKeys, id }) => hasTransformedKeys && map.registry.stateOf(tx, id) !== "ready")
+  )
   for (const { key, value } of entries) {
     const entrySuffix = key.slice(items.length)
     for (const { failed, index, postings } of expected) {
-      const found = index.cellsOf(tx, key, value)
+      const cells = index.cellsOf(tx, key, value)
+      const found = isNew.has(index) ? index.ifStorable(tx, key, value, cells) : cells
       if (Result.isFailure(found)) failed.push(entrySuffix)
       else for (const posting of index.postingsOf(entrySuffix, found.success)) postings.push(posting)
     }

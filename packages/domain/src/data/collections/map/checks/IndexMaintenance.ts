@@ -165,7 +165,7 @@ export class IndexMaintenance {
     const indexes = this.indexes
     if (indexes.declared.length === 0) return Effect.succeed(false)
     const open = indexes.base.operation("open", () => {})
-    return open.pipe(Effect.andThen(indexes.ignoreDenied(indexes.untilComplete(indexes.declared))), Effect.as(true))
+    return open.pipe(Effect.andThen(indexes.ignoreDenied(indexes.untilWritable(indexes.declared))), Effect.as(true))
   }
 
   /**

@@ -6,7 +6,7 @@
  *
  * An ordinary process verifies if the *fingerprint* of that code, a hash of its text, is new to the store. Usually the
  * text changes without a change of meaning, for example through a bundler. So the process compares only a sample before
- * it uses the index, and the rest in the background. But a changed default does change the meaning of entries, and the
+ * it uses the index, and the rest in the background. Only a write that takes a unique key waits for that rest. But a changed default does change the meaning of entries, and the
  * sample may contain none of the affected entries. The process then compares all entries before it uses the index.
  *
  * A process may end before its background work begins, as a serverless call does. So the store keeps the progress of each
@@ -306,7 +306,7 @@ const disableIndex = Effect.fnUntraced(function* (
   const { engine }: StoreShape = yield* map.base.store
   engine.reporter?.failed(`${map.base.name}.${index.name}`, Cause.fail(mismatch))
   yield* Effect.logError(
-    `The ${index.label} is stopped. Until now, its reads may have been wrong${index.isUnique ? ", and writes may have added duplicates" : ""}. From now on they fail with: ${mismatch.reason.message}`
+    `The ${index.label} is stopped. Until now, its reads may have been wrong. From now on they fail with: ${mismatch.reason.message}`
   )
 })
 

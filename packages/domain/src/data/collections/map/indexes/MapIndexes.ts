@@ -164,7 +164,7 @@ export class MapIndexes<K, V> {
     const wanted = this.declared.filter(({ definition }) =>
       name === undefined ? definition.isUnique : definition.name === name
     )
-    const complete = outsideTransactions(this.untilComplete(wanted))
+    const complete = outsideTransactions(name === undefined ? this.untilWritable(wanted) : this.untilComplete(wanted))
     const reason = `an index of ${JSON.stringify(this.base.name)} was not complete`
     return Effect.withFiber((fiber) => {
       const attempt = attemptOf(fiber)
@@ -295,6 +295,8 @@ export class MapIndexes<K, V> {
     let mayHavePending = true
     // `IndexCells.update` calls this with the cells of the unique keys that the entry is about to take.
     const beforeUniqueCheck = (cellKey: Key, cells: ReadonlyArray<Key>) => {
+      // A duplicate would stay, so a sample is not enough here.
+      if (this.mustVerifyAll(index)) throw outdatedIndex
       if (prepared === undefined) {
         assumeNew(tx, this.base.items, cells)
         tx.prefetch(cells, [Entries.firstPending(index, tx), index.firstViolation])
@@ -574,8 +576,29 @@ export class MapIndexes<K, V> {
       if (withChangedDefault.length > 0) background.schedule("verify unused", this.verifyBeforeUse(storeState))
       if (![...indexes.values()].some(({ mismatch, verified }) => verified === "sample" && mismatch === undefined))
         return
-      const rest = Effect.suspend(() => verifyRest(this, this.usedWithDeclarations(indexes), "sample"))
-      background.schedule("verify", rest)
+      const rest = this.verifyInUse(storeState)
+      const isAwaited = [...indexes.values()].some((index) => this.mustVerifyAll(index))
+      background.schedule("verify", isAwaited ? background.join("verify", rest) : rest)
+    })
+  }
+
+  private verifyInUse({ indexes }: StoreState<K, V>): Work<void> {
+    return Effect.suspend(() => verifyRest(this, this.usedWithDeclarations(indexes), "sample"))
+  }
+
+  /** Whether an index is unique, and only a sample has shown that its `of` still gives the stored keys. */
+  private mustVerifyAll({ isUnique, mismatch, name, verified }: IndexCells<K, V>): boolean {
+    if (verified !== "sample" || !isUnique || mismatch !== undefined) return false
+    return this.declared.some(({ definition, options }) => definition.name === name && options.fields === undefined)
+  }
+
+  /** Like `untilComplete`, and also waits until a write may take a unique key. */
+  untilWritable(wanted: ReadonlyArray<Declared<K, V>>): Work<void> {
+    return Effect.gen({ self: this }, function* () {
+      yield* this.untilComplete(wanted)
+      const storeState = yield* this.operation((tx) => this.storeState(tx))
+      if ([...storeState.indexes.values()].some((index) => this.mustVerifyAll(index)))
+        yield* storeState.background.join("verify", this.verifyInUse(storeState))
     })
   }
 

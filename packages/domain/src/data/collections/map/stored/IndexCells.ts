@@ -224,6 +224,7 @@ export class IndexCells<K, V> {
     let length: number
     try {
       const found = this.encode(tx, ...entry.success)
+      if (isNew && this.revealsSecret(tx, ...entry.success)) throw wouldStoreInClear(this.label)
       const long = found.find((cell) => this.keyLengthOf(cell, cellKey) > maxLength)
       if (long === undefined) return Result.succeed(new Set(found))
       length = this.keyLengthOf(long, cellKey)
@@ -263,11 +264,34 @@ export class IndexCells<K, V> {
   /** Calls `of`, and encodes its keys. Throws if one is not valid. */
   protected encode(tx: TxView, value: V, key: K): ReadonlyArray<Key> {
     const context = schemaContextOf(tx)
-    if (this.options.isEncrypted?.(value, context) === true) throw wouldStoreInClear(this.label)
-    return this.options.of(value, key).map((each) => {
-      this.key.refuseEncrypted(each, context)
-      return this.key.encode(this.cells, each, context)
-    })
+    return this.options.of(value, key).map((each) => this.key.encode(this.cells, each, context))
+  }
+
+  /** Whether a Schema transforms a part of the keys, and so may encrypt it. */
+  get hasTransformedKeys(): boolean {
+    return (this.options.isEncrypted ?? this.key.isEncrypted) !== undefined
+  }
+
+  /** Whether the keys of an entry have a part that its Schema encrypts. Cells that exist already can still be read. */
+  private revealsSecret(tx: TxView, value: V, key: K): boolean {
+    const { fields, isEncrypted, of } = this.options
+    if (fields !== undefined) return isEncrypted?.(value, schemaContextOf(tx)) === true
+    const inKey = this.key.isEncrypted
+    return inKey !== undefined && of(value, key).some((each) => inKey(each, schemaContextOf(tx)))
+  }
+
+  /** Returns the cells that were `found` for a stored entry, unless it would reveal a secret to store them. */
+  ifStorable(
+    tx: TxView,
+    cellKey: Key,
+    value: Value | undefined,
+    found: Result.Result<EntryCells, StoreError>
+  ): typeof found {
+    if (!this.hasTransformedKeys || value === undefined || Result.isFailure(found)) return found
+    const entry = Result.getOrThrow(this.decodeEntry(tx, cellKey, value))
+    return this.revealsSecret(tx, ...entry)
+      ? Result.fail(cannotIndex(cellKey, wouldStoreInClear(this.label).reason.message))
+      : found
   }
 
   /** Returns the length of the key under which a cell of an entry is stored. */
