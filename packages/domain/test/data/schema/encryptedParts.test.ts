@@ -132,6 +132,22 @@ it.each(Object.entries(places))("an index refuses an encrypted field in %s", (_,
   )
 )
 
+it("a total may sum any number but an encrypted one", () =>
+  run(
+    Effect.gen(function* () {
+      const salary = Encrypted.pipe(Schema.decodeTo(Schema.NumberFromString))
+      const value = Schema.Struct({ id: key, salary, lines: Schema.Array(Schema.Struct({ salary, cents: key })) })
+      const given = { id: 1, salary: 7, lines: [{ salary: 7, cents: 5 }] }
+      const summing = (name: string, sum: (each: typeof value.Type) => number) =>
+        DMap.indexed(name, { key, value, totals: { all: { fields: ["id"], sum } } })
+      yield* expectRefusal(summing("a", (each) => 100 * each.salary).set(1, given))
+      yield* expectRefusal(summing("b", ({ lines }) => lines.reduce((n, line) => n + line.salary, 0)).set(1, given))
+      const plain = summing("c", ({ lines }) => lines.reduce((n, line) => n + line.cents, lines.length))
+      yield* plain.set(1, given)
+      expect(yield* plain.totals.all.get(1)).toEqual({ count: 1, sum: 6 })
+    })
+  ))
+
 it("a new index stores no encrypted field of the existing entries, which stay readable", () =>
   run(
     Effect.gen(function* () {

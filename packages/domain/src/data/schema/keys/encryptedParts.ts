@@ -124,7 +124,7 @@ const probesOf = (root: AST, path: Path, isKey: boolean, outer: ReadonlyArray<AS
       const rest: Select = (value) => (Array.isArray(value) ? value.slice(ast.elements.length) : [])
       return withParts(
         ast.elements.map((type, i) => [String(i), type]),
-        ast.rest.flatMap((type) => below(rest, type, []))
+        ast.rest.flatMap((type) => below(rest, type, path.slice(1)))
       )
     }
     if (ast._tag !== "Declaration" || typeIdOf(ast) !== "effect/schema/Option") return []
@@ -159,7 +159,8 @@ export const encryptedInKey = ({ ast }: Pick<Schema.Constraint, "ast">): IsEncry
 export const encryptedInFields = (
   { ast }: Pick<Schema.Constraint, "ast">,
   names: ReadonlyArray<string>
-): IsEncrypted | undefined => testOf(names.flatMap((name) => probesOf(ast, name.split("."), false, [])))
+): IsEncrypted | undefined =>
+  testOf(names.flatMap((name) => probesOf(ast, name === "" ? [] : name.split("."), false, [])))
 
 /** Returns the test for all parts of values, or `undefined` if their Schema transforms nothing. */
 export const encryptedInValue = ({ ast }: Pick<Schema.Constraint, "ast">): IsEncrypted | undefined =>
@@ -168,6 +169,6 @@ export const encryptedInValue = ({ ast }: Pick<Schema.Constraint, "ast">): IsEnc
 /** The error of a write that would store an encrypted part in a key of `label`. */
 export const wouldStoreInClear = (label: string): StoreError =>
   invalidInput(
-    `The Schema encrypts a part of the keys of the ${label}, but keys are stored decoded, so that part would be stored in clear. Nothing was written. ` +
-      'Use its keyed hash (HMAC) as the key, as "Encrypted fields" in the guide shows. What is stored already can still be read and removed'
+    `The ${label} uses a part that its Schema encrypts. Keys and sums are stored decoded, so that part would be stored in clear. Nothing was written. ` +
+      'For a key, use its keyed hash (HMAC), as "Encrypted fields" in the guide shows. What is stored already can still be read and removed'
   )
