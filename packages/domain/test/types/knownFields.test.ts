@@ -1,7 +1,7 @@
 /** The compiler runs these tests: each `@ts-expect-error` must have an error, and no other line may. */
 import { assert, it } from "@effect/vitest"
 import { Effect, Option, Schema } from "effect"
-import { DDoc, DMap, DRef, Store } from "@weft/domain"
+import { type DDoc, DMap, type DRef, Store } from "@weft/domain"
 
 const Address = Schema.Struct({ city: Schema.String, zip: Schema.optionalKey(Schema.String) })
 const User = Schema.Struct({
@@ -24,57 +24,57 @@ const key = Schema.Int
 const users = DMap.make("users", { key, value: User })
 
 export const misspelt = (ada: User, ref: DRef.DRef<User>, doc: DDoc.DDoc<User>, isSo: boolean) => [
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, nmae: "Eve" })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.modify(1, (user) => ({ ...user, nmae: "Eve" })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.modifyAt(1, (found) => Option.map(found, (user) => ({ ...user, nmae: "Eve" }))),
   users.modifyAt(
     1,
-    // @ts-expect-error
+    // @ts-expect-error misspelt
     Option.map((user) => ({ ...user, nmae: "Eve" }))
   ),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.modifyAt(1, () => (isSo ? Option.some({ ...ada, nmae: "Eve" }) : Option.none())),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.getOrSet(1, () => ({ ...ada, ntoe: "new" })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => (isSo ? { ...user, nmae: "Eve" } : user)),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => {
     if (isSo) return user
     return { ...user, nmae: "Eve" }
   }),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, ...(isSo && { nmae: "Eve" }) })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, home: { ...user.home, ctiy: "Rome" } })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, work: user.work && { ...user.work, ctiy: "Rome" } })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, past: user.past.map((each) => ({ ...each, ctiy: "Rome" })) })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, past: user.past.map((each) => (isSo ? { ...each, ctiy: "Rome" } : each)) })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, past: [...user.past, { city: "Rome", zpi: "1" }] })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, next: Option.some({ city: "Rome", zpi: "1" }) })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, byName: { ...user.byName, a: { city: "Rome", zpi: "1" } } })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   users.update(1, (user) => ({ ...user, byName: { ...user.byName, [user.name]: { city: "Rome", zpi: "1" } } })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   ref.update((user) => ({ ...user, nmae: "Eve" })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   ref.updateAndGet((user) => ({ ...user, nmae: "Eve" })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   ref.getAndUpdate((user) => ({ ...user, nmae: "Eve" })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   ref.modify((user) => [1, { ...user, nmae: "Eve" }]),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   doc.update((user) => ({ ...user, nmae: "Eve" })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   doc.at("home").update((home) => ({ ...home, ctiy: "Rome" }))
 ]
 
@@ -134,7 +134,7 @@ export const others = (
 ) => [
   points.update(({ x }) => new Point({ x: x + 1 })),
   tree.update((root) => ({ children: [root, { children: [] }] })),
-  // @ts-expect-error
+  // @ts-expect-error misspelt
   tree.update((root) => ({ children: [{ ...root, chlidren: [] }] })),
   flag.update((is) => !is),
   object.update(() => ({ any: { thing: 1 } })),

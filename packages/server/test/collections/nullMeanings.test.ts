@@ -58,7 +58,8 @@ const connect = Effect.fnUntraced(function* (onClient: any, local: any) {
   const store = yield* oneStore()
   const api = { c: onClient }
   const viaClient = yield* clientOf(api, yield* store.serve({ c: local }))
-  return { local, locally: store.local, remote: (Collections.remote(api) as any).c, viaClient }
+  const remote: any = Collections.remote(api).c
+  return { local, locally: store.local, remote, viaClient }
 })
 
 const releases = [
@@ -142,7 +143,7 @@ const places: Record<string, readonly [(at: Limit) => Schema.Codec<any>, unknown
   "a record with a type tag": [(at) => Schema.Record(key, at), { $weft: "literal", value: { $weft: null } }],
   "an Option": [(at) => Schema.Option(at), { _tag: "Some", value: null }],
   "a Map": [(at) => Schema.ReadonlyMap(key, at), [["a", null]]],
-  "a class": [(at) => class extends Schema.Class<any>("A")({ at }) {} as any, { at: null }],
+  "a class": [(at) => class extends Schema.Class<object>("A")({ at }) {}, { at: null }],
   "a renamed field": [(at) => Schema.Struct({ at }).pipe(Schema.encodeKeys({ at: "to" })), { to: null }],
   "a recursive Schema": [
     (at) => {

@@ -19,7 +19,8 @@ const New = Schema.Struct({
   isBlocked: Schema.optionalKey(Schema.Boolean)
 })
 
-const release = (value: typeof Old) => {
+const release = (given: typeof Old | typeof New) => {
+  const value = given as typeof Old // the functions use only its fields
   const accounts = DMap.make("accounts", { key: id, value })
   const last = DRef.make("last", { value: Schema.NullOr(value), initial: null })
   const taking = (name: string, write: (account: typeof Old.Type) => Run) =>
@@ -42,10 +43,10 @@ const release = (value: typeof Old) => {
 const ada = { id: "ada", balance: 0, lines: [{ item: "tea" }], plan: "paid", isBlocked: true }
 const sent = { id: "ada", balance: 5, lines: [{ item: "tea" }] }
 
-const connect = Effect.fnUntraced(function* (client: any) {
-  const [store, server, api] = [yield* oneStore(), release(New as any), release(client)]
-  const viaClient = yield* clientOf(api, yield* store.serve(server as any))
-  const remote: any = Collections.remote(api as any)
+const connect = Effect.fnUntraced(function* (client: typeof Old | typeof New) {
+  const [store, server, api] = [yield* oneStore(), release(New), release(client)]
+  const viaClient = yield* clientOf(api, yield* store.serve(server))
+  const remote: any = Collections.remote(api)
   const stored = (key = "ada") => store.local(Effect.map(server.accounts.get(key), Option.getOrThrow))
   return { server, locally: store.local, remote, stored, viaClient }
 })

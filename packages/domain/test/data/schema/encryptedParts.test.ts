@@ -61,7 +61,7 @@ const expectRefusal = Effect.fnUntraced(function* (write: Run) {
 
 const key = Schema.Int
 const indexed = (value: Schema.Codec<any, any>, ...fields: Array<string>): DMap.DMap<any, any> =>
-  DMap.indexed("c", { key, value, indexes: { at: { fields } } } as any)
+  DMap.indexed("c", { key, value, indexes: { at: { fields } } } as any) // any Schema, any field
 
 describe.each(Object.entries(ciphers))("a cipher with %s", (_, email) => {
   const map = () => DMap.make("c", { key: email, value: key })
@@ -92,7 +92,7 @@ class Person extends Schema.Class<Person>("Person")({ id: key, email: Encrypted 
 const Plain = Schema.Struct({ id: key, email: Schema.String })
 const Mixed = Schema.Struct({ id: key, email: Encrypted })
 const entry = { id: 1, email: secret }
-const at = (schema: Schema.Constraint) => Schema.Struct({ at: schema }) as unknown as Schema.Codec<any, any>
+const at = (schema: Schema.Constraint) => Schema.make<Schema.Codec<any, any>>(Schema.Struct({ at: schema }).ast)
 
 /** The Schema, the field, an entry that has the secret, and one before it that lacks it. */
 const places: Record<string, readonly [Schema.Codec<any, any>, string, unknown, unknown?]> = {

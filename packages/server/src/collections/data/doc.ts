@@ -118,6 +118,13 @@ class PartCodec {
     return disputed === undefined ? Effect.void : Effect.fail(errorOf(server.name, disputed))
   }
 
+  /** On a server: returns the JSON of a part for the caller. */
+  forCaller(server: ServerCall, keys: Path, value: unknown): Effect.Effect<PartJson, StoreError, any> {
+    const json = this.toJson(keys, value)
+    if (server.findDisputed === undefined) return json
+    return Effect.tap(json, (part) => this.requireUndisputed(server, keys, part, disputedOutput))
+  }
+
   /** On a client: decodes a part of the document `name` that the server has sent. */
   read(name: string, keys: Path, { value }: PartJson): Effect.Effect<unknown, StoreError, any> {
     if (value === undefined) return Effect.undefined
@@ -156,6 +163,13 @@ class PartCodec {
   }
 }
 
+const keep = (server: ServerCall, doc: AnyDoc, value: unknown, write: AnyDoc["set"], wasRead = false) =>
+  server.keeping(
+    value,
+    (merge) => merge(Effect.map(doc.get, Option.fromUndefinedOr), value, { path: doc.path, wasRead }),
+    write
+  )
+
 const docTable = (h: AnyDoc, parts: PartCodec) => {
   const partAt = (keys: Path) =>
     // The cast is right: the Schema has the path, so `at` throws only for a key that the store can't hold.
@@ -172,20 +186,12 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       ),
       (value) => Effect.flatMap(partAt(sent.path), (doc) => run(doc, value))
     )
-  /** Returns the JSON of a part for the caller. */
-  const send = (server: ServerCall, keys: Path, value: unknown) =>
-    server.findDisputed === undefined
-      ? parts.toJson(keys, value)
-      : Effect.tap(parts.toJson(keys, value), (json) => parts.requireUndisputed(server, keys, json, disputedOutput))
-  const keep = (server: ServerCall, doc: AnyDoc, value: unknown, write: AnyDoc["set"], wasRead = false) =>
-    server.keeping(
-      value,
-      (merge) => merge(Effect.map(doc.get, Option.fromUndefinedOr), value, { path: doc.path, wasRead }),
-      write
-    )
-  const jsonOf = (server: ServerCall, doc: AnyDoc) => Effect.flatMap(doc.get, (value) => send(server, doc.path, value))
+  const jsonOf = (server: ServerCall, doc: AnyDoc) =>
+    Effect.flatMap(doc.get, (value) => parts.forCaller(server, doc.path, value))
   const changesOf = (server: ServerCall, doc: AnyDoc, from: Options["from"]) =>
-    Stream.mapEffect(doc.changes({ from }), (change) => parts.change(change, (at, value) => send(server, at, value)))
+    Stream.mapEffect(doc.changes({ from }), (change) =>
+      parts.change(change, (at, value) => parts.forCaller(server, at, value))
+    )
   return {
     get: rpc(
       "read",
@@ -205,7 +211,9 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       rpc("write", { ...path, ...part }, parts.located, (p, server) =>
         withPart(p, server, (doc, value) =>
           doc.getAndSet(value).pipe(
-            Effect.tap((old) => (server.findDisputed === undefined ? Effect.void : send(server, p.path, old))),
+            Effect.tap((old) =>
+              server.findDisputed === undefined ? Effect.void : parts.forCaller(server, p.path, old)
+            ),
             Effect.map((old) => ({ path: p.path, value: old }))
           )
         )

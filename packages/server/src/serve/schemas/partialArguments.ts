@@ -13,6 +13,7 @@ import * as Predicate from "effect/Predicate"
 import type { AST } from "effect/SchemaAST"
 import type { Shape } from "@weft/domain/core/values/Shape"
 import { docChildOf, markAsPartial, runSchema } from "@weft/domain/internal/client"
+import { sharedByCopies } from "@weft/domain/internal/copies"
 import { StoreError } from "@weft/domain/StoreError"
 import type { Described, Member } from "../../collections/Kind.ts"
 import { structOf } from "../../protocol/calls/payloads.ts"
@@ -50,7 +51,7 @@ const clientOfFunction = (member: Member, text: string): ClientSchemas | undefin
 }
 
 /** For each connection, the functions of which its client lacks fields. It stops sending a signature once that is compared. */
-const connections = new WeakMap<object, Map<Member, ClientSchemas>>()
+const connections = sharedByCopies("functionSignatures", () => new WeakMap<object, Map<Member, ClientSchemas>>())
 
 /** Remembers the signature of a function that a client has sent to be compared. */
 export const noteSignature = (member: Member, connection: object, text: string): void => {

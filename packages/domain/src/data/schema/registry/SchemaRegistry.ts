@@ -16,7 +16,6 @@
  */
 import * as Effect from "effect/Effect"
 import { sharedByCopies } from "../../../backend/copies.ts"
-import { corrupt, limitExceeded, schemaMismatch, unavailable, undecodable } from "../../../backend/errors.ts"
 import { removeSeriesIfDropped } from "../../../backend/metricSeries.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Cell } from "../../../core/commits/Commit.ts"
@@ -24,14 +23,12 @@ import { epochOf, type Version } from "../../../core/commits/Version.ts"
 import { originKey, originOf } from "../../../core/StoreIdentity.ts"
 import { permissionsMap } from "../../../core/SystemKeys.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { format, formatEntry } from "../../../core/keys/KeyDecode.ts"
 import { isCompatible, isSame, type Numbered, ShapeMap } from "../../../core/values/ShapeOrder.ts"
 import { type Shape, versionOf } from "../../../core/values/Shape.ts"
 import { describe } from "../../../core/values/ShapeDifference.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { maxSchemaNumber, schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { hasSameContent } from "../../../core/values/ValueMetadata.ts"
-import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { Opening } from "../../../stm/kernel/OperationSpec.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -59,17 +56,17 @@ import {
   wasDropped,
   wasMigrated
 } from "./revision.ts"
-import { hasDefault } from "../migrations/defaults.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "../migrations/Migration.ts"
 import type { ValueReader } from "../newer/newerValues.ts"
+import { type Needed, RecordedDefaults } from "./recordedDefaults.ts"
 import {
-  changedDefaults,
-  defaultHasChanged,
-  defaultsFor,
-  lacksStorableDefault,
-  withDefaults,
-  withoutUnknownDefaults
-} from "./recordedDefaults.ts"
+  beingDropped,
+  cannotRecord,
+  fromBeforeRestore,
+  missingSchema,
+  tooManySchemas,
+  unknownFieldsWarning
+} from "./registryErrors.ts"
 import * as SchemaCells from "./SchemaCells.ts"
 import { cellsOf, hasValueOf, type ValueLocations } from "./valueCells.ts"
 import { noteWrite, reopen, type WriteFence } from "../../../stm/fences/writeFences.ts"
@@ -130,8 +127,7 @@ export interface Findings {
   readonly unknownFields: ReadonlyArray<string>
   /** The migrations that the store must record before the application reads. */
   readonly unrecorded: ReturnType<Comparison["unrecorded"]>
-  /** The defaults with which the application reads stored values. */
-  readonly defaults: ReadonlyArray<SchemaCells.RecordedDefault>
+  readonly defaults: Needed
 }
 
 /**
@@ -150,7 +146,7 @@ interface Opened {
   readonly store: object
   readonly comparison: Comparison
   readonly verdicts: ReadonlyArray<Verdict>
-  readonly defaults: Findings["defaults"]
+  readonly defaults: Needed
   readonly revision: number
   /** The cell of the revision. */
   readonly cell: Cell | undefined
@@ -172,6 +168,7 @@ export class Registration {
   readonly migrations: ReadonlyArray<PreparedMigration>
   private readonly options: RegistrationOptions
   private readonly historyKey: Key
+  private defaults: RecordedDefaults
   private readonly schemaKeys: Array<Key | undefined> = []
   /** Whether the collection was made from a stored schema, without its application. */
   isAdopted = false
@@ -217,6 +214,7 @@ export class Registration {
       const isNoOp = currentCodec !== undefined && isSame(codec.shape, currentCodec.shape) && isIdentity(up)
       return isNoOp ? [] : [{ ...migration, shape: codec.shape, codec }]
     })
+    this.defaults = new RecordedDefaults(this, currentCodec)
     this.open = this.openFor("use")
   }
 
@@ -250,8 +248,7 @@ export class Registration {
       if (purpose === "check" && this.openedForUseIn(store) !== undefined) return yield* this.open
       const isDryRun = purpose === "check" || purpose === "retire"
       if (unrecorded.shapes.length > 0 && !isDryRun) yield* this.recordMigrations(unrecorded.isInvisible)
-      const { history } = comparison.stored
-      if (!isDryRun && withDefaults(history, defaults) !== history) yield* this.recordDefaults(history, defaults)
+      if (!isDryRun && !this.defaults.areRecorded(comparison, defaults)) yield* this.recordDefaults(findings)
       this.schemasByStore.set(store, schemas)
       // The collection may have been opened before, for example before a restore. `schemasIn` must not return the old
       // result from its cache.
@@ -296,21 +293,10 @@ export class Registration {
     })
   }
 
-  /** Like `recordMigrations`. `seen` is the history with which the opening has compared these defaults. */
-  private recordDefaults(seen: SchemaCells.History, defaults: Findings["defaults"]): Effect.Effect<void, never, any> {
-    const write = Operation.make(this.options.store, `${this.name}.open`, (tx) => {
-      const { own, stored } = this.compare(tx)
-      const { history } = stored
-      const next = withDefaults(history, defaults)
-      const changed = changedDefaults(history, defaults)
-      // Another release may have recorded its defaults meanwhile. They stay, and the next opening compares with them.
-      if (next === history || history.isDropping || history.droppedIn !== seen.droppedIn) return
-      if (changed.length > changedDefaults(seen, defaults).length) return
-      // A process with the earlier default must not go on to write values that leave it out.
-      if (changed.some(({ number }) => number === own?.number)) raiseRevision(tx, this.name)
-      this.writeHistory(tx, next)
-    })
-    return Effect.ignore(write)
+  /** Records the defaults that an opening has found. A user who may only read continues without that. */
+  private recordDefaults({ comparison, defaults }: Findings): Effect.Effect<void, never, any> {
+    const record = (tx: TxView) => this.defaults.record(tx, this.compare(tx), comparison, defaults)
+    return Effect.ignore(Operation.make(this.options.store, `${this.name}.open`, record))
   }
 
   readonly fenceIn = (store: object): WriteFence => this.schemasIn(store).fence
@@ -344,6 +330,7 @@ export class Registration {
     this.text = JSON.stringify(description)
     this.comparisons = new WeakMap()
     this.isAdopted = true
+    this.defaults = new RecordedDefaults(this, undefined)
     this.readerOf = readerOf
   }
 
@@ -390,19 +377,13 @@ export class Registration {
       const value = tx.get(key)
       const cell = value && { value, version: tx.versionOf(key) }
       const firstSchema = this.firstSchema(tx, comparison.stored)
-      const defaults = this.defaultsIn(tx, comparison)
+      const defaults = this.defaults.neededIn(tx, comparison)
       return { store: tx.store, comparison, verdicts, defaults, revision: tx.counter(key), cell, firstSchema }
     })
     return Effect.flatMap(compared, (opened) => {
       const { comparison, verdicts } = opened
-      const changed = changedDefaults(comparison.stored.history, opened.defaults)
-      const all = (mustMigrateFirst && purpose === "use" ? this.refuseMigrated(comparison, verdicts) : verdicts).map(
-        (verdict) => {
-          const field = changed.find(({ number }) => number === verdict.number)
-          if (field === undefined || verdict.mismatch !== undefined) return verdict
-          return { ...verdict, mismatch: defaultHasChanged(this, field), dependsOnValues: true }
-        }
-      )
+      const given = mustMigrateFirst && purpose === "use" ? this.refuseMigrated(comparison, verdicts) : verdicts
+      const all = this.defaults.refuseChanged(given, comparison, opened.defaults)
       // Ordinary writes may have replaced all values of an old schema. Unlike `migrate`, they don't mark it as retired.
       // So only a search through the collection can tell whether a value is left.
       const isRejected = ({ dependsOnValues, mismatch, number }: Verdict) =>
@@ -410,18 +391,6 @@ export class Registration {
       return Effect.map(Effect.filter(all, isRejected), (refused) =>
         this.findings({ ...opened, verdicts: all }, refused, purpose)
       )
-    })
-  }
-
-  /** Returns the defaults with which this process reads the values of the schemas in use. */
-  private defaultsIn(tx: TxView, comparison: Comparison): Findings["defaults"] {
-    const { codec: own } = this.options
-    if (own === undefined || this.isAdopted) return []
-    const hasDefaults = hasDefault(own.schema.ast) || this.migrations.some(({ from }) => hasDefault(from.ast))
-    if (!hasDefaults && comparison.stored.history.defaults === undefined) return []
-    return comparison.inUse.flatMap((schema) => {
-      const codec = comparison.migrationsFrom(schema)[0]?.codec ?? own
-      return defaultsFor({ ...schema, codec }, schemaContextOf(tx))
     })
   }
 
@@ -483,31 +452,11 @@ export class Registration {
   retirable(tx: TxView, storesDefaults: boolean): ReadonlyArray<Retirable> {
     if (this.isAdopted) return []
     const comparison = this.compare(tx)
-    const { codec } = this.options
-    const lacking = (storesDefaults && codec !== undefined ? comparison.inUse : []).flatMap(({ number, shape }) => {
-      const schema = comparison.stored.registered.find((each) => each.number === number)!
-      const isStorable =
-        lacksStorableDefault(codec!, shape, schemaContextOf(tx)) && comparison.verdictOn(schema).reading === undefined
-      return isStorable ? [{ schema, isBlocking: false, reading: undefined, lacksDefaults: true }] : []
-    })
-    return [...comparison.retirable, ...lacking]
+    return [...comparison.retirable, ...(storesDefaults ? this.defaults.storable(tx, comparison) : [])]
   }
 
-  /**
-   * For `migrate` after a rollback: forgets the defaults with which a later release has read this release's values. The
-   * next release may then choose others.
-   */
   forgetLaterDefaults(tx: TxView): void {
-    const comparison = this.compare(tx)
-    const { history, registered } = comparison.stored
-    if (this.isAdopted || history.defaults === undefined) return
-    const own = registered.filter((schema) => comparison.verdictOn(schema).reading === undefined)
-    const next = withoutUnknownDefaults(
-      history,
-      own.map(({ number }) => number),
-      this.defaultsIn(tx, comparison)
-    )
-    if (next !== history) this.writeHistory(tx, next)
+    this.defaults.forgetLater(tx, this.compare(tx))
   }
 
   /** Whether `migrate` has fenced off this Schema for processes that start now. */
@@ -678,14 +627,7 @@ export class Registration {
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
     const { own } = comparison
     const { number } = own ?? (schemas.registered = this.addSchema(tx, registered))
-    const { codec } = this.options
-    const omitted =
-      codec === undefined || this.isAdopted || !hasDefault(codec.schema.ast)
-        ? []
-        : defaultsFor({ codec, number, shape: codec.shape }, schemaContextOf(tx))
-    const [changed] = comparison.isInUse(number) ? changedDefaults(history, omitted) : []
-    if (changed !== undefined) throw defaultHasChanged(this, changed)
-    const next = withDefaults(this.historyAfterWrite(history, number), omitted)
+    const next = this.defaults.withOmitted(tx, comparison, this.historyAfterWrite(history, number), number)
     // Older processes must learn of this schema before they overwrite one of its values.
     if ((own === undefined || !comparison.isInUse(number)) && comparison.inUse.length > 0) raiseRevision(tx, this.name)
     // After a drop the history is always written, because other processes watch it for the first schema
@@ -817,8 +759,8 @@ export class Registration {
     const mayReopen = this.options.mustMigrateFirst !== true || reading?.how === "newer"
     if (mayReopen && (isNewRelease || comparison.unrecorded([verdict]).isInvisible)) reopen(tx, schemas.fence)
     // Only an opening records the defaults that these values need, and compares them.
-    const needed = known === undefined ? this.defaultsIn(tx, comparison).filter((each) => each.number === number) : []
-    if (mayReopen && withDefaults(history, needed) !== history) reopen(tx, schemas.fence)
+    const needed = known === undefined ? this.defaults.neededIn(tx, comparison) : []
+    if (mayReopen && !this.defaults.areRecorded(comparison, needed)) reopen(tx, schemas.fence)
     schemas.readings.set(number, verdict)
     return reading
   }
@@ -843,39 +785,3 @@ const hasOutdatedSnapshot = (tx: TxView, { fence }: KnownSchemas): boolean => tx
 /** Whether a collection was dropped, and no new collection of that name has been written since. */
 const isFreed = ({ history, registered }: SchemaCells.StoredSchemas): boolean =>
   registered.length > 0 && registered.length === history.dropped.length
-
-const beingDropped = (name: string, { isReset }: SchemaCells.History): StoreError => {
-  const message = `Collection ${JSON.stringify(name)} is being dropped, and a part of it is gone. Nothing was read or written. If a drop or a reset was interrupted, run it again`
-  return isReset === true
-    ? unavailable(message, { code: "Resetting" })
-    : schemaMismatch(message, { collection: name, code: "Dropped" })
-}
-
-const unknownFieldsWarning = (label: string, fields: ReadonlyArray<string>): string =>
-  `${label} has fields that this process does not know: ${fields.join(", ")}. Its writes keep them with their key, but its changed copies lack them. ` +
-  "That is expected during a deploy. After a rollback, Migrations.migrate ends this warning once no value has them"
-
-const cannotRecord = (name: string): StoreError =>
-  mismatchOf(
-    name,
-    `Collection ${JSON.stringify(name)} has a new migration, and its old values also match the new Schema. The store must record that, or a later release could read them unconverted. ` +
-      "This user may only read. Nothing was read or written. Use the collection once with this release, as a user who may write to it"
-  )
-
-const fromBeforeRestore = (key: Key): StoreError =>
-  undecodable(
-    `This value of ${formatEntry(key)} is from before the store was restored, and its Schema is no longer known. Read the collection again`,
-    { key: format(key) }
-  )
-
-const missingSchema = (name: string, number: number): StoreError =>
-  corrupt(
-    `A value of ${JSON.stringify(name)} was written under schema number ${number}, which is missing from the store. The value is unchanged`,
-    { key: format(SchemaCells.schemaKey(name, number)) }
-  )
-
-const tooManySchemas = (name: string, actual: number): StoreError =>
-  limitExceeded(
-    `Collection ${JSON.stringify(name)} already has ${maxSchemaNumber} schemas, which is the maximum. Nothing was written. Copy its values to a new collection`,
-    { limit: "schemasPerCollection", max: maxSchemaNumber, actual }
-  )

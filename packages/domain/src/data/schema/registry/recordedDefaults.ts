@@ -9,14 +9,23 @@ import * as Option from "effect/Option"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import type { Shape } from "../../../core/values/Shape.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { Codec } from "../codec/Codec.ts"
-import { absentPaths, type ComputedDefault, computedDefaultsOf, lacksDefaults } from "../migrations/defaults.ts"
+import {
+  absentPaths,
+  type ComputedDefault,
+  computedDefaultsOf,
+  hasDefault,
+  lacksDefaults
+} from "../migrations/defaults.ts"
 import { isMissingSetting, type SchemaContext } from "../synchronous.ts"
-import { type Declared, labelOf, mismatchOf } from "./Comparison.ts"
-import type { History, RecordedDefault } from "./SchemaCells.ts"
+import { type Comparison, type Declared, labelOf, mismatchOf, type Retirable, type Verdict } from "./Comparison.ts"
+import { raiseRevision } from "./revision.ts"
+import { type History, type RecordedDefault, writeHistory } from "./SchemaCells.ts"
 
 /** A stored schema, and the codec that reads its values. That may be the codec of a migration. */
-export interface ReadSchema {
+interface ReadSchema {
   readonly number: number
   readonly shape: Shape
   readonly codec: Codec<any>
@@ -29,10 +38,7 @@ const varies = 0
 const absent = 1
 
 /** Returns the defaults with which this process reads the values of a schema. */
-export const defaultsFor = (
-  { codec, number, shape }: ReadSchema,
-  context: SchemaContext
-): ReadonlyArray<RecordedDefault> => {
+const defaultsFor = ({ codec, number, shape }: ReadSchema, context: SchemaContext): ReadonlyArray<RecordedDefault> => {
   const { ast } = codec.schema
   const hashOf = ({ isConstant, text, value }: ComputedDefault) =>
     Option.isOption(value) && Option.isNone(value) ? absent : isConstant ? murmur3(text) : varies
@@ -43,11 +49,6 @@ export const defaultsFor = (
     ...absentPaths(ast, shape).map((path) => ({ number, path, hash: absent }))
   ]
 }
-
-/** Whether the values of a stored shape lack a default that a codec stores when it writes them. */
-export const lacksStorableDefault = (codec: Codec<any>, stored: Shape, context: SchemaContext): boolean =>
-  lacksDefaults(codec.schema.ast, stored) &&
-  knownDefaultsOf(codec, context).some((each) => each.isMissingIn(stored) && !each.mayBeOmitted)
 
 const knownDefaultsOf = (codec: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
   try {
@@ -69,13 +70,13 @@ const without = (some: ReadonlyArray<RecordedDefault>, others: ReadonlyArray<Rec
  * Returns those of the defaults `own` that replace a recorded one. Several members of a union may have a field at one
  * path, so a default that only joins others is no change.
  */
-export const changedDefaults = ({ defaults = [] }: History, own: ReadonlyArray<RecordedDefault>) => {
+const changedDefaults = ({ defaults = [] }: History, own: ReadonlyArray<RecordedDefault>) => {
   const gone = without(defaults, own).filter(({ hash }) => hash !== varies)
   return without(own, defaults).filter((each) => gone.some((other) => isSameField(each, other)))
 }
 
 /** Returns the history with the defaults `own`, or the same object if it has them. */
-export const withDefaults = (history: History, given: ReadonlyArray<RecordedDefault>): History => {
+const withDefaults = (history: History, given: ReadonlyArray<RecordedDefault>): History => {
   const own = given.filter(({ hash }) => hash !== absent)
   const { defaults = [], dropped, retired } = history
   const added = without(own, defaults)
@@ -86,20 +87,7 @@ export const withDefaults = (history: History, given: ReadonlyArray<RecordedDefa
   return { ...history, defaults: [...kept, ...without(own, kept)] }
 }
 
-/** Returns the history without the defaults of the schemas `numbers` that `own` has no field for, or the same object. */
-export const withoutUnknownDefaults = (
-  history: History,
-  numbers: ReadonlyArray<number>,
-  own: ReadonlyArray<RecordedDefault>
-): History => {
-  const { defaults = [] } = history
-  const kept = defaults.filter(
-    (each) => !numbers.includes(each.number) || own.some((other) => isSameField(each, other))
-  )
-  return kept.length === defaults.length ? history : { ...history, defaults: kept }
-}
-
-export const defaultHasChanged = (
+const defaultHasChanged = (
   declared: Pick<Declared, "name" | "subSchema">,
   { number, path }: RecordedDefault
 ): StoreError =>
@@ -109,3 +97,106 @@ export const defaultHasChanged = (
       "Run Migrations.migrate with the earlier default, which stores it. Then deploy the new one. " +
       "If the Schema leaves its default out when it writes, or if these values should change, add a migration from their Schema instead"
   )
+
+/** The defaults with which a process reads the values of the schemas in use. */
+export type Needed = ReadonlyArray<RecordedDefault>
+
+/** The part of a `Registration` that concerns defaults. */
+export class RecordedDefaults {
+  private readonly declared: Declared
+  /** Unset for a collection without values, and for one that was made from a stored schema. */
+  private readonly codec: Codec<any> | undefined
+
+  constructor(declared: Declared, codec: Codec<any> | undefined) {
+    this.declared = declared
+    this.codec = codec
+  }
+
+  neededIn(tx: TxView, comparison: Comparison): Needed {
+    const { codec: own } = this
+    if (own === undefined) return []
+    const hasDefaults = hasDefault(own.schema.ast) || this.declared.migrations.some(({ from }) => hasDefault(from.ast))
+    if (!hasDefaults && comparison.stored.history.defaults === undefined) return []
+    return readSchemasOf(comparison).flatMap(({ number, reading, shape }) => {
+      if (reading?.how === "refuse") return []
+      const codec = reading?.how === "migrate" ? reading.migrations[0]!.codec : own
+      return defaultsFor({ codec, number, shape }, schemaContextOf(tx))
+    })
+  }
+
+  /** Adds a mismatch to the verdict on each schema whose values would get another default than before. */
+  refuseChanged(verdicts: ReadonlyArray<Verdict>, { stored }: Comparison, needed: Needed): ReadonlyArray<Verdict> {
+    const changed = changedDefaults(stored.history, needed)
+    return verdicts.map((verdict) => {
+      const field = changed.find(({ number }) => number === verdict.number)
+      if (field === undefined || verdict.mismatch !== undefined) return verdict
+      return { ...verdict, mismatch: defaultHasChanged(this.declared, field), dependsOnValues: true }
+    })
+  }
+
+  areRecorded({ stored: { history } }: Comparison, needed: Needed): boolean {
+    return withDefaults(history, needed) === history
+  }
+
+  /** Records the defaults of an opening, which has compared them with the history of `seen`. */
+  record(tx: TxView, { own, stored: { history } }: Comparison, { stored: seen }: Comparison, needed: Needed): void {
+    const changed = changedDefaults(history, needed)
+    if (history.isDropping || history.droppedIn !== seen.history.droppedIn) return
+    // Another release may have recorded its defaults meanwhile. They stay, and the next opening compares with them.
+    if (changed.length > changedDefaults(seen.history, needed).length) return
+    // A process with the earlier default must not go on to write values that leave it out.
+    if (changed.some(({ number }) => number === own?.number)) raiseRevision(tx, this.declared.name)
+    this.write(tx, history, withDefaults(history, needed))
+  }
+
+  /**
+   * Returns a history with the defaults that this process leaves out when it writes under the schema `number`. Throws
+   * `StoreError` (`SchemaMismatch`) if another release has recorded others since the opening.
+   */
+  withOmitted(tx: TxView, comparison: Comparison, history: History, number: number): History {
+    const { codec } = this
+    if (codec === undefined || !hasDefault(codec.schema.ast)) return history
+    const omitted = defaultsFor({ codec, number, shape: codec.shape }, schemaContextOf(tx))
+    const [changed] = comparison.isInUse(number) ? changedDefaults(history, omitted) : []
+    if (changed !== undefined) throw defaultHasChanged(this.declared, changed)
+    return withDefaults(history, omitted)
+  }
+
+  /** Returns the schemas whose values only lack a default that this process stores when it writes them. */
+  storable(tx: TxView, comparison: Comparison): ReadonlyArray<Retirable> {
+    const { codec } = this
+    if (codec === undefined) return []
+    const lacksStorable = (shape: Shape) =>
+      lacksDefaults(codec.schema.ast, shape) &&
+      knownDefaultsOf(codec, schemaContextOf(tx)).some((each) => each.isMissingIn(shape) && !each.mayBeOmitted)
+    return readSchemasOf(comparison)
+      .filter(({ reading, shape }) => reading === undefined && lacksStorable(shape))
+      .map(({ schema }) => ({ schema, isBlocking: false, reading: undefined, lacksDefaults: true }))
+  }
+
+  /**
+   * For `migrate` after a rollback: forgets the defaults with which a later release has read this release's values. The
+   * next release may then choose others.
+   */
+  forgetLater(tx: TxView, comparison: Comparison): void {
+    const { history } = comparison.stored
+    if (this.codec === undefined || history.defaults === undefined) return
+    const own = readSchemasOf(comparison).flatMap(({ number, reading }) => (reading === undefined ? [number] : []))
+    const needed = this.neededIn(tx, comparison)
+    const defaults = history.defaults.filter(
+      (each) => !own.includes(each.number) || needed.some((other) => isSameField(each, other))
+    )
+    if (defaults.length < history.defaults.length) this.write(tx, history, { ...history, defaults })
+  }
+
+  private write(tx: TxView, before: History, after: History): void {
+    if (after !== before) writeHistory(tx, this.declared.name, after, this.declared.subSchema)
+  }
+}
+
+/** Returns the schemas in use, each with the way in which this process reads its values. */
+const readSchemasOf = (comparison: Comparison) =>
+  comparison.inUse.map(({ number, shape }) => {
+    const schema = comparison.stored.registered.find((each) => each.number === number)!
+    return { number, schema, shape, reading: comparison.verdictOn(schema).reading }
+  })
