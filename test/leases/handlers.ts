@@ -4,10 +4,12 @@
  */
 import { Effect, type Exit, Pool } from "effect"
 import { expect } from "vitest"
+import { Store } from "@weft/domain"
+import { Collections } from "@weft/server"
 import type { Step } from "../outages/table.ts"
 import { type Handler, jobs } from "./kinds.ts"
 import { deadLetters, type Difference, endSessions, needsStore, note, type Row } from "./rows.ts"
-import type { Site } from "./Site.ts"
+import { paid, type Site } from "./Site.ts"
 
 interface Options {
   readonly concurrency?: number
@@ -43,6 +45,28 @@ const crash = Effect.fnUntraced(function* (site: Site, start: Start, concurrency
 })
 
 const many = (count: number) => Array<string>(count).fill("a")
+
+/** Adds 1 to `paid`, by the client if the process has no store. */
+const pay: Step = Effect.flatMap(Effect.serviceOption(Store), (store): Step =>
+  (store._tag === "Some" ? paid : Collections.remote({ paid }).paid).add(1)
+)
+
+const pauses = (start: Start): Record<string, Row> => ({
+  "a handler that continues after a pause, before the timer of its lease, writes nothing": {
+    *play(site) {
+      yield* site.put("a")
+      const { host } = start(site, () => Effect.delay(pay, 1_100))
+      yield* Effect.sleep("1 second")
+      host.pause()
+      const rival = yield* site.next()
+      host.wake()
+      yield* Effect.sleep("1 second")
+      return { rival, paid: yield* site.run(paid.get) }
+    },
+    expected: { rival: "a 2", paid: 0 },
+    differences: [needsStore]
+  }
+})
 
 const scopes = (start: Start): Record<string, Row> => ({
   "a handler's Scope has closed before its work is acknowledged, or its failure is stored": {
@@ -281,6 +305,7 @@ const backoffs = (start: Start): Record<string, Row> => ({
 })
 
 export const handlers = (start: Start): Record<string, Row> => ({
+  ...pauses(start),
   ...scopes(start),
   ...logs(start),
   ...stops(start),

@@ -4,6 +4,7 @@ import { describe, expect, it } from "vitest"
 import { DTopic, Migrations, Store } from "@weft/domain"
 import { endSession, InspectProcesses, InspectTopics, skipMessage } from "@weft/domain/internal"
 import { Holding } from "@weft/domain/internal/client"
+import { Collections } from "@weft/server"
 import { permissions } from "../../packages/server/src/auth/Permissions.ts"
 import { outcomeOf } from "../leases/Site.ts"
 import { type Handler, news, Replicas, sides, user } from "./Replicas.ts"
@@ -118,6 +119,23 @@ describe.each(sides)("a worker %s", (side) => {
     expect(site.logs.filter((line) => line.includes("no heartbeat"))).toEqual([
       expect.stringContaining('Subscription "mail" of topic "news": the process of a worker ended')
     ])
+  })
+
+  test("logs that messages have gone before it read them", function* (site, diary) {
+    yield* Effect.andThen(site.publish(1, 2, 3), site.run(news.trim({ last: 2 })))
+    site.start(side, diary.handler("a"))
+    yield* Effect.sleep("1 second")
+    expect(diary.ended).toEqual(["a 2 after a gap", "a 3"])
+    expect(site.logs).toEqual([expect.stringContaining('"mail" of topic "news" may have missed messages before')])
+  })
+
+  test("lets a fiber of its handler write after it has become idle", function* (site) {
+    const topic = side === "in a typed client" ? Collections.remote({ news }).news : news
+    const later = Effect.forkDetach(Effect.delay(topic.publish(2) as Effect.Effect<void, unknown, any>, "30 seconds"))
+    const seen: Array<number> = []
+    site.start(side, ({ value }) => (seen.push(value) === 1 ? later : Effect.void))
+    yield* Effect.andThen(site.publish(1), Effect.sleep("40 seconds"))
+    expect(seen).toEqual([1, 2])
   })
 
   test("reads no further message once an administrator has freed its lock", function* (site, diary) {

@@ -246,6 +246,10 @@ export class ClientSession extends SessionEnd {
     Effect.raceFirst(Effect.as(Effect.ignore(this.lost), false), this.#renew)
   )
 
+  checkIfOverdue(): Effect.Effect<unknown> | undefined {
+    return this.isOpen && this.mayBeOver() ? this.confirm : undefined
+  }
+
   #endByStore(): void {
     this.isEndedByStore ||= !this.isLost() || this.#isOutdated
     this.end("the store no longer has it")

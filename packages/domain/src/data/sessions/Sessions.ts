@@ -84,6 +84,9 @@ export const cleanupAt = (tx: TxView, session: Session, name: Key): Cells.Cleanu
 export const dropCleanup = (tx: TxView, session: Session, name: Key): void =>
   tx.delete(Cells.cleanupPrefix(session.id) + name)
 
+const removedByOther =
+  "another process removed it, because it sent no heartbeat for a lease or an administrator ended it"
+
 class OpenSession extends SessionEnd implements Session {
   readonly leaseMillis: number
   readonly existsKey: Key
@@ -177,6 +180,14 @@ class OpenSession extends SessionEnd implements Session {
 
   mayHaveExpired = (): boolean => this.renewals.isLeaseExpired()
 
+  checkIfOverdue(): Effect.Effect<unknown> | undefined {
+    if (!this.mayHaveExpired()) return undefined
+    const check = Effect.map(this.#engine.backend.read({ keys: [this.existsKey], ranges: [] }), ({ cells }) => {
+      if (cells[0] === undefined) this.end(removedByOther)
+    })
+    return Effect.ignore(this.guard(check))
+  }
+
   readonly longestBlock: Effect.Effect<number> = Effect.sync(() => this.renewals.longestBlock())
 }
 
@@ -225,7 +236,11 @@ const keepOpen = <Id>(
       return engine.grace.waitUnlessDown(runClosingTransaction)
     })
     // With `HolderSessions`, a heartbeat stops waiting for the outcome of its commit once the session has ended.
-    const heartbeats = Effect.provideService(sendHeartbeats(store, engine, session), HolderSessions, [session])
+    // It needs no `checkIfOverdue`, because it makes that check itself.
+    const { isLost, whenLost } = session
+    const heartbeats = Effect.provideService(sendHeartbeats(store, engine, session), HolderSessions, [
+      { isLost, whenLost }
+    ])
     yield* Effect.forkScoped(untraced(inBackground(heartbeats)))
     yield* Effect.addFinalizer(() => Effect.sync(() => session.stop()))
     yield* watchOf(engine, store).during(id, leaseMillis)
@@ -278,8 +293,7 @@ const sendHeartbeats = <Id>(
   const isAcknowledged = Effect.match(heartbeat, {
     onFailure: () => false,
     onSuccess: (isOpen) => {
-      if (!isOpen)
-        session.end("another process removed it, because it sent no heartbeat for a lease or an administrator ended it")
+      if (!isOpen) session.end(removedByOther)
       return isOpen
     }
   })

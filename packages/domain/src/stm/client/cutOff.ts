@@ -14,6 +14,10 @@ import * as Effect from "effect/Effect"
 export interface HolderSession {
   readonly isLost: () => boolean
   readonly whenLost: (listener: () => void) => () => void
+  /**
+   * If the lease has run out unnoticed, returns an effect that asks the store, and ends the session if that is gone.
+   */
+  readonly checkIfOverdue?: () => Effect.Effect<unknown> | undefined
 }
 
 const none: ReadonlyArray<HolderSession> = []
@@ -26,6 +30,20 @@ export const HolderSessions = Context.Reference<ReadonlyArray<HolderSession>>("@
 export const addHolderSession = <R>(context: Context.Context<R>, session: HolderSession): Context.Context<R> => {
   const sessions = Context.get(context, HolderSessions)
   return sessions.includes(session) ? context : Context.add(context, HolderSessions, [...sessions, session])
+}
+
+/**
+ * After a pause of its process, a handler may continue before the timer of its lease fires, and overwrite what its
+ * successor has written. So a write first runs this effect, if there is one. A loss then interrupts the handler in time.
+ */
+export const overdueCheckOf = (context: Context.Context<never>): Effect.Effect<unknown> | undefined => {
+  const sessions = Context.get(context, HolderSessions)
+  for (let i = 0; i < sessions.length; i++) {
+    const check = sessions[i]!.isLost() ? undefined : sessions[i]!.checkIfOverdue?.()
+    // The check may be a write, too.
+    if (check !== undefined) return Effect.provideService(check, HolderSessions, none)
+  }
+  return undefined
 }
 
 /** Waits until one of the sessions has ended. */

@@ -1,6 +1,6 @@
 /**
  * Keeps a transaction from writing under a lock that is lost, where `LockCheck.ts` does not: the lock was taken through
- * another `Store` or a typed client, or it is an ambient fence.
+ * another `Store` or a typed client, or it is an ambient fence. Also checks a handler's lease that is overdue.
  *
  * If this store has the lock's data, a writing attempt reads the lock's cleanup action, so its commit checks the lock.
  * A missing cell need not mean a loss here. The snapshot may be older than the grant, or this store may be a copy of the
@@ -11,6 +11,7 @@ import type * as Fiber from "effect/Fiber"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { stampLength } from "../../core/keys/KeyCodec.ts"
 import { versionOf } from "../../core/locks/LockCells.ts"
+import { overdueCheckOf } from "../client/cutOff.ts"
 import { type Engine, engineIn } from "../engine/Engine.ts"
 import { writesData } from "../interop/strayWrites.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
@@ -30,15 +31,24 @@ const foreignFencesOf = (fiber: Fiber.Fiber<unknown, unknown>, engine: Engine): 
 export const writeCheckOf = (fiber: Fiber.Fiber<unknown, unknown>, engine: Engine): Participant | undefined => {
   const foreign = foreignFencesOf(fiber, engine)
   const ambient = ambientFencesOf(fiber)
-  return foreign.length + ambient.length === 0 ? undefined : new WriteCheck(foreign, ambient)
+  const overdue = overdueCheckOf(fiber.context)
+  return foreign.length + ambient.length === 0 && overdue === undefined
+    ? undefined
+    : new WriteCheck(foreign, ambient, overdue)
 }
 
 class WriteCheck implements Participant {
   private readonly foreign: ReadonlyArray<Fence>
   private readonly ambient: ReadonlyArray<Fence>
+  private readonly overdue: Effect.Effect<unknown> | undefined
   private checked: Attempt | undefined = undefined
 
-  constructor(foreign: ReadonlyArray<Fence>, ambient: ReadonlyArray<Fence>) {
+  constructor(
+    foreign: ReadonlyArray<Fence>,
+    ambient: ReadonlyArray<Fence>,
+    overdue: Effect.Effect<unknown> | undefined
+  ) {
+    this.overdue = overdue
     this.foreign = foreign
     this.ambient = ambient
   }
@@ -63,7 +73,7 @@ class WriteCheck implements Participant {
     const ambient = this.ambient
       .filter((fence) => sharesData(fence, engine))
       .map((fence) => ifGone(attempt, fence, () => (isCurrent(fence) ? refuseAfterLockLoss(fence) : Effect.void)))
-    return Effect.all([...foreign, ...ambient], { discard: true })
+    return Effect.all([this.overdue ?? Effect.void, ...foreign, ...ambient], { discard: true })
   }
 }
 

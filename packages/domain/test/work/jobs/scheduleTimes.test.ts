@@ -90,3 +90,11 @@ it("a Cron that is stored without a zone continues in the zone that has computed
   const { stored, timed } = withZoneAt(schedule, here + 8 * hour)
   expect([stored, timeAfter(timed, here + 8 * hour)]).toEqual([schedule, here + 8 * hour + day])
 })
+
+it.each([
+  { text: "30 * * * *", next: "2026-10-25T01:30Z" },
+  { text: "30 2 * * *", next: "2026-10-26T01:30Z" }
+])("the hour that autumn repeats has jobs only if each hour has: $text", ({ next, text }) => {
+  const schedule = { times: storedCron(Cron.parseUnsafe(text, "Europe/Berlin")), overlap: "skip" } as const
+  expect(timeAfter(schedule, Date.parse("2026-10-25T00:30Z"))).toBe(Date.parse(next))
+})

@@ -6,10 +6,10 @@
  * A worker requests the lock only when there is a message, and releases it when none has come for `idleMillis`. So an
  * idle worker has no session, and makes no call.
  *
- * The lock fences the reads and acknowledgements, but not the handler, which could then make no call to a partition.
- * The handler is interrupted when the lock's session ends, like the handler of an item.
+ * The lock fences the reads and acknowledgements. Of the handler, it fences only the writes (`fencingWrites`), because a
+ * client under a lock can make no call to a partition. The handler is also interrupted when the lock's session ends.
  */
-import type * as Context from "effect/Context"
+import * as Context from "effect/Context"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -20,6 +20,7 @@ import { StoreError } from "../../../backend/StoreError.ts"
 import type { Stamp } from "../../../core/keys/Key.ts"
 import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.ts"
 import type { Grace } from "../../../stm/client/Grace.ts"
+import { type Fence, Fences, fencesIn } from "../../../stm/fences/LockFences.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 import { type GraceOptions, retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { logOnFailure } from "../../leases/workerLifecycle.ts"
@@ -70,6 +71,29 @@ const maxBackoffMillis = 60_000
 /** Ends the slot, so that the worker releases the lock, and then runs `wait`. */
 class StandBy extends Data.TaggedError("StandBy")<{ readonly wait: Call<unknown> }> {}
 
+/**
+ * Runs the slot in `context`, with the lock as if another `Store` or client held it. Such a lock stops only writes, and
+ * lets calls to other stores pass while it is held. A fiber that outlives the slot is no longer under it.
+ */
+const fencingWrites = <A, E>(slot: Effect.Effect<A, E, any>, context: Context.Context<any>, lock: Fence) => {
+  const foreign: Fence = {
+    engine: undefined,
+    location: lock.location,
+    actionKey: lock.actionKey,
+    subject: lock.subject,
+    isReleased: () => lock.isReleased(),
+    wasLost: () => lock.wasLost(),
+    mayBeLost: () => lock.mayBeLost(),
+    confirm: Effect.suspend(() => lock.confirm),
+    markLost: () => lock.markLost()
+  }
+  const fences = [...fencesIn(context), foreign]
+  return Effect.ensuring(
+    Effect.setContext(slot, Context.add(context, Fences, fences)),
+    Effect.sync(() => fences.pop())
+  )
+}
+
 export class SubscriptionWorker<M extends Positioned> {
   private readonly source: Source<M>
   /** The context inside the lock, while the slot runs. */
@@ -112,7 +136,7 @@ export class SubscriptionWorker<M extends Positioned> {
     return Effect.contextWith((unlocked: Context.Context<any>) => {
       const active = Effect.contextWith((locked: Context.Context<any>) => {
         this.locked = locked
-        return Effect.setContext(slot, unlocked).pipe(
+        return fencingWrites(slot, unlocked, fencesIn(locked).at(-1)!).pipe(
           Effect.catchTag("StandBy", Effect.succeed),
           Effect.ensuring(this.lastAcknowledgement())
         )

@@ -136,7 +136,10 @@ export interface Failure<out F = unknown> {
   readonly worker: string | undefined
   /** The error and its causes, truncated to 500 characters. */
   readonly message: string
-  /** The whole `Cause` as text, with stacks and the fields of errors. Truncated to 8,000 characters. */
+  /**
+   * The `Cause` as text, with stacks and the fields of your own errors. A library's error has only its codes and its
+   * status. Truncated to 8,000 characters.
+   */
   readonly cause: string
   /** The error, if it matches the queue's `error` Schema, and its JSON has at most 8,000 characters. */
   readonly error: Option.Option<F>

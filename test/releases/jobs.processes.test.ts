@@ -1,0 +1,47 @@
+/** Workers of the latest release and of the new code agree on the idempotency keys of jobs, and the times of schedules. */
+import { execFile, spawn } from "node:child_process"
+import { once } from "node:events"
+import { join } from "node:path"
+import { promisify } from "node:util"
+import { expect, it } from "vitest"
+import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
+import { current, latest, type Release, under, withoutHistory } from "./Release.ts"
+import { siteOf } from "./scenarios.ts"
+
+const program = join(import.meta.dirname, "jobsWorker.ts")
+
+const run = async (release: Release, args: ReadonlyArray<string>, zone = "UTC"): Promise<string> =>
+  JSON.parse((await promisify(execFile)(process.execPath, [program, ...args], under(release, { TZ: zone }))).stdout)
+
+describeUnless(withoutHistory(), "jobs of two releases", () => {
+  it("a value keeps its key, whichever release runs an attempt, on the store or as a client", async (test) => {
+    const store = `${siteOf(test).prefix}main`
+    const server = spawn(process.execPath, [program, "serve", store], under(current))
+    const url: string = JSON.parse(String(await once(server.stdout, "data")))
+    try {
+      await run(latest, ["replace", store, "100"])
+      expect([await run(current, ["fail", store]), await run(latest, ["fail", url])]).toEqual([
+        "prices:tea",
+        "prices:tea"
+      ])
+      await run(latest, ["replace", url, "200"])
+      const key = await run(latest, ["fail", store])
+      expect(key).not.toBe("prices:tea")
+      expect(await run(current, ["fail", store])).toBe(key)
+      await run(latest, ["revive", store])
+      expect([await run(latest, ["fail", url]), await run(current, ["fail", url])]).toEqual([key, key])
+    } finally {
+      server.kill("SIGKILL")
+      await once(server, "close")
+    }
+  })
+
+  it("a stored Cron without a zone keeps its time, in whichever zone the new code starts", async (test) => {
+    const repeat = ["repeat", `${siteOf(test).prefix}main`]
+    const first = await run(latest, repeat, "Asia/Tokyo")
+    expect(first).toBe("2131-01-07T00:00:00.000Z")
+    for (const zone of ["UTC", "Asia/Tokyo", "America/Los_Angeles"])
+      expect(await run(current, repeat, zone)).toBe(first)
+    expect(await run(latest, repeat, "Asia/Tokyo")).toBe(first)
+  })
+})

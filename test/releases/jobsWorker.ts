@@ -1,0 +1,40 @@
+/** Runs one step of `jobs.processes.test.ts` under a release, and prints its result as JSON. */
+import { Cron, Effect, Layer, Logger, Schedule, Schema } from "effect"
+import { SocketServer } from "effect/socket"
+import { Backends } from "@weft/backends"
+import { DJobs, Store } from "@weft/domain"
+import { Client, Collections } from "@weft/server"
+import * as StoreServer from "@weft/server/StoreServer"
+
+const api = {
+  prices: DJobs.make("prices", { value: Schema.Int, retry: Schedule.forever }),
+  bills: DJobs.make("bills", { value: Schema.Null })
+}
+const [step, url, price] = process.argv.slice(2) as [string, string, string]
+const isClient = url.startsWith("weft:")
+// The remote handles have the same methods. They need the client where the others need a store.
+const { bills, prices } = isClient ? (Collections.remote(api) as unknown as typeof api) : api
+const layer = isClient ? Client.layer(api, url) : Store.layer(Backends.layer(url))
+
+const print = (result: unknown) => Effect.sync(() => console.log(JSON.stringify(result)))
+
+const steps: Record<string, Effect.Effect<unknown, unknown, any>> = {
+  replace: prices.add(Number(price), { id: "tea", onDuplicate: "replace" }),
+  fail: Effect.flip(prices.process((_, run) => Effect.fail(run.idempotencyKey))),
+  revive: Effect.andThen(prices.cancel("tea"), prices.retry("tea")),
+  repeat: Effect.andThen(
+    bills.repeat("daily", Cron.parseUnsafe("0 9 * * *"), null, { start: "2131-01-06T12:00Z" }),
+    Effect.map(bills.schedules(), ([daily]) => new Date(daily!.nextMillis))
+  ),
+  serve: Effect.gen(function* () {
+    const server = yield* Layer.build(StoreServer.layerWith(api, { port: 0 }))
+    yield* print(`weft://${(yield* Effect.provide(SocketServer.SocketServer, server)).address}`)
+    return yield* Effect.never
+  })
+}
+
+await Effect.flatMap(steps[step] as Effect.Effect<unknown, unknown>, print).pipe(
+  Effect.scoped,
+  Effect.provide([layer as Layer.Layer<never, unknown>, Logger.layer([])]),
+  Effect.runPromise
+)
