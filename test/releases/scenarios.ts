@@ -124,14 +124,12 @@ export const sideBySide = async ({ prefix, start }: Site): Promise<void> => {
   const pass = relay()
 
   // Typed clients run no workflows, so the batches with workflows come first.
-  await unlessNewerFormat(
-    (async () => {
-      await pass(after.direct, before.direct)
-      await pass(before.direct, before.direct, after.direct)
-      await excludes(before.direct, after.direct)
-      await excludes(after.direct, before.direct)
-    })()
-  )
+  if (!newerFormat.test((await old.call("connect", main)) ?? "")) {
+    await pass(after.direct, before.direct)
+    await pass(before.direct, before.direct, after.direct)
+    await excludes(before.direct, after.direct)
+    await excludes(after.direct, before.direct)
+  }
   await pass(after.direct, before.user)
   await pass(before.user, before.user, after.user, after.direct)
   await pass(before.typed, after.typed)
