@@ -16,7 +16,9 @@ describeUnless(withoutHistory(), "a Raft cluster", () => {
       const members = await Promise.all(ids.map(async (id) => `${id}=127.0.0.1:${await freePort()}`))
       const startNode = async (release: Release, id: string) => {
         const process = start(release)
-        const store = direct(`raft://:secret@${members.join(",")}?id=${id}&path=${join(folder, id)}`)
+        const store = direct(
+          `raft://:secret@${members.join(",")}?id=${id}&leaderWaitTimeout=300s&path=${join(folder, id)}`
+        )
         const user: Access = { by: "RemoteStore", url: await process.call("grantAndServe", store) }
         return { process, user }
       }
