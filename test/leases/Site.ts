@@ -134,6 +134,10 @@ export class Site {
     this.work = this.release.work
   }
 
+  get isRemote(): boolean {
+    return this.column.side === "remote"
+  }
+
   get seconds(): number {
     return this.sim.elapsedMillis / 1000
   }

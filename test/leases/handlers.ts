@@ -57,7 +57,9 @@ const pauses = (start: Start): Record<string, Row> => ({
       yield* site.put("a")
       const { host } = start(site, () => Effect.delay(pay, 1_100))
       yield* Effect.sleep("1 second")
-      host.pause()
+      // A client also notices that its machine has slept, although its timers then stand still.
+      if (site.isRemote) host.suspend()
+      else host.pause()
       const rival = yield* site.next()
       host.wake()
       yield* Effect.sleep("1 second")

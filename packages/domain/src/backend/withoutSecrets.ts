@@ -34,7 +34,8 @@ const credentials: ReadonlyArray<RegExp> = [
   /(\b(?:Bearer|Basic) )(?![A-Z]?[a-z]+(?![\w+/=-]))[\w.~+/=-]{8,}/g
 ]
 
-const textWithoutSecrets = (text: string): string =>
+/** Hides the credentials in a text that have a known form. */
+export const textWithoutSecrets = (text: string): string =>
   credentials.reduce((rest, pattern) => rest.replace(pattern, "$1<redacted>"), text)
 
 type Fields = Record<PropertyKey, any>

@@ -5,7 +5,7 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Formatter from "effect/Formatter"
-import { causeWithoutSecrets, errorWithoutSecrets } from "../../backend/withoutSecrets.ts"
+import { causeWithoutSecrets, errorWithoutSecrets, textWithoutSecrets } from "../../backend/withoutSecrets.ts"
 
 /** Characters kept of a `Cause` with its stacks. */
 const maxCauseCharacters = 8_000
@@ -63,11 +63,15 @@ const orElse = (read: () => string, fallback: () => string): string => {
   }
 }
 
-const remoteOf = (cause: Cause.Cause<unknown>) => Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
+/** A client of an older release sends all fields of an error. */
+const remoteText = (cause: Cause.Cause<unknown>, field: "message" | "cause"): string | undefined => {
+  const remote = Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
+  return remote && textWithoutSecrets(remote[field])
+}
 
 /** The error of a handler and its causes, without stacks and secrets. */
 export const messageOf = (cause: Cause.Cause<unknown>): string =>
-  remoteOf(cause)?.message ??
+  remoteText(cause, "message") ??
   orElse(
     () =>
       withCauses([errorWithoutSecrets(Cause.squash(cause))])
@@ -100,7 +104,7 @@ const withStacks = (cause: Cause.Cause<unknown>): string => {
 /** All errors and defects with their stacks, causes and fields, but no secrets, in at most `maxCauseCharacters`. */
 export const describeCause = (cause: Cause.Cause<unknown>): string =>
   shorten(
-    remoteOf(cause)?.cause ??
+    remoteText(cause, "cause") ??
       orElse(
         () => withStacks(causeWithoutSecrets(cause)),
         () => messageOf(cause)

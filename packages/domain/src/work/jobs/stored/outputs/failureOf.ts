@@ -9,7 +9,7 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import { hasCode } from "../../../../backend/errors.ts"
 import { describeCause, messageOf, RemoteFailure, shorten } from "../../../../data/leases/describeCause.ts"
-import { typedErrorWithoutSecrets } from "../../../../backend/withoutSecrets.ts"
+import { textWithoutSecrets, typedErrorWithoutSecrets } from "../../../../backend/withoutSecrets.ts"
 import { tryRead } from "../../../../data/schema/CollectionValues.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Failure } from "../../types/JobTypes.ts"
@@ -101,8 +101,9 @@ export const failureOf = <F>(
     finishedMillis: finished,
     session,
     worker,
-    message,
-    cause,
+    // An older release has stored all fields of an error.
+    message: textWithoutSecrets(message),
+    cause: textWithoutSecrets(cause),
     ...typed
   }
 }
