@@ -121,7 +121,8 @@ for (const change of ["only another member is left", "its member has a new optio
 
 law("a race that each replay runs again has the same winner with a union", function* ({ undone }) {
   const effects = [Effect.as(undone(step("book", Effect.void), "cancel"), card)] as const
-  const race = DurableDeferred.raceAll({ name: "race", success: Union([Card, Cash]), error: Schema.Any, effects })
+  const success: Schema.Codec<any> = Union([Card, Cash])
+  const race = DurableDeferred.raceAll({ name: "race", success, error: Schema.Any, effects })
   const app = yield* scenario(() => Effect.tap(race, signal("go")))
   yield* inOrder(app.work, app.start, wait3s, app.send("go"))
   assert.deepStrictEqual(yield* app.result, card)
