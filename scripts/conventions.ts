@@ -18,9 +18,9 @@ const published = /^packages\/\w+\/src\//
 const usesStoredTimes =
   /^packages\/(domain\/src\/(admin|effect|partitions|work|data\/(?!sessions)\w+|stm\/(client|commits|contention|engine|kernel|memory|reads|sql|waiting))|server\/(dashboard|src\/(admin|auth|collections|serve\/locks|cli\/jobs))|tuplespace\/src)\/(?!LocalTupleSpace)/
 
-/** Classes of the platform, and those of Effect that only the command line asks for. */
+/** Classes of the platform, and those of Effect that have no guard or that only the command line asks for. */
 const foreignClasses =
-  "Error RangeError TypeError AggregateError Uint8Array Map RegExp Set Date URL IncomingMessage TLSSocket PlatformError CliError"
+  "Error RangeError TypeError AggregateError Uint8Array Map RegExp Set Date URL IncomingMessage TLSSocket PlatformError CliError Pipeable"
 /** Our classes whose objects are thrown and caught inside one store, log or handler, and so stay in one copy of Weft. */
 const privateClasses =
   "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown Ended Failure CommandError Ready AttemptFailed"

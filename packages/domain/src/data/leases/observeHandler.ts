@@ -33,6 +33,7 @@ export const endingSpanWithoutSecrets = <A, E, R>(self: Effect.Effect<A, E, R>):
   Effect.onError(self, (cause) =>
     Effect.withFiber((fiber) => {
       const { span } = fiber.cache
+      // The span has begun by the process's own clock, too.
       const nanos = fiber.getRef(TracerTimingEnabled) ? fiber.getRef(Clock.Clock).currentTimeNanosUnsafe() : 0n
       if (span?._tag === "Span") span.end(nanos, Exit.failCause(causeWithoutSecrets(cause)))
       return Effect.void

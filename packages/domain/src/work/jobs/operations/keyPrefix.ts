@@ -2,7 +2,7 @@
  * Decides the idempotency key of a job that is added under an id of the caller. A key stands for one value: a service
  * that remembers keys would take a new value under an old key for a repeated call, and ignore it.
  *
- * So a value that must be told from the earlier ones of its id gets a unique *mark*. The mark is stored as the end of
+ * So a value that must be told from the earlier ones of its id gets a unique mark. It is stored as the end of
  * the job's `prefix`, and not in a field of its own. Workers of every release put the prefix before the key, and keep
  * it in retries and exports, so they all make the same key.
  */

@@ -1,7 +1,7 @@
 /** Runs a daily `Cron` without a zone for four days, each on a host in another zone. Prints what has happened. */
 import { Cron, Effect, Option, Schema } from "effect"
-import { DJobs, Sessions, Store } from "../../../src/index.ts"
-import * as Sim from "../../../testing/Sim.ts"
+import { DJobs, Sessions, Store } from "@weft/domain"
+import * as Sim from "@weft/domain/testing/Sim"
 
 const bills = DJobs.make("bills", { value: Schema.Null })
 const daily = Cron.parseUnsafe("0 10 * * *")
