@@ -51,7 +51,9 @@ const outcomeOf = Effect.fnUntraced(function* ({ next, old, row }: Cell, change:
   }
   yield* kind.fill(next, change.make("A", "of A"), change.make("B", "of B"))
   const ended = yield* Effect.result(row.run(handles, change))
-  if (Result.isFailure(ended) && !(StoreError.is(ended.failure) && /would lose/.test(ended.failure.message)))
+  // The caller of a function does not see the details of an error.
+  const refusal = /would lose|^Undecodable: cell\d+\.call failed/
+  if (Result.isFailure(ended) && !(StoreError.is(ended.failure) && refusal.test(ended.failure.message)))
     return String(ended.failure)
   const found = (yield* kind.values(next)).map(change.contentsOf)
   const result = found.map(({ edits, name }) => name + edits).join(" ")

@@ -238,7 +238,7 @@ const copies: ReadonlyArray<Row> = [
       Effect.flatMap(space.take(template), ([, a]) => space.out(["t", edit(a)]))
     )
   ].map(atomic),
-  rowOf({ typed: "lost" })(
+  rowOf({ typed: "kept", overwrites: "with an edit" })(
     form,
     "function: the new release stores the whole argument",
     "A1 B0",

@@ -14,7 +14,7 @@ const withMigration =
   "Only your application has their migration, so their fields may be missing or mean something else. `Migrations.migrate` rewrites the entries that need it."
 
 const withoutMigration =
-  "Fields that were added since are NULL, even if they have a default. To store it, update each entry in your application: `map.modify(key, (value) => value)`."
+  "Fields that were added since are NULL, even if they have a default. `Migrations.migrate` stores it."
 
 const olderSchemas = ({ entries, table }: TableCopy): ReadonlyArray<string> => {
   const current = table.schemas.at(-1)!

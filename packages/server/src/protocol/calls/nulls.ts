@@ -12,7 +12,7 @@ import { kindOf, Layouts } from "@weft/domain/core/values/ShapeLayout"
 
 export const nullsHeader = "weft-nulls"
 
-export type Meaning = "null" | "undefined"
+type Meaning = "null" | "undefined"
 
 /** A union whose JSON may be `null`. Its `path` names the parts that lead to it. */
 export interface NullPosition {

@@ -7,7 +7,7 @@ import { sharedByCopies } from "../../../backend/copies.ts"
 import type { SchemaContext } from "../synchronous.ts"
 
 /** Returns the object with the fields of `stored` that its author does not know. Throws `StoreError` if it can't. */
-export type Complete = (stored: unknown, context: SchemaContext) => unknown
+type Complete = (stored: unknown, context: SchemaContext) => unknown
 
 /** The map exists only once an object is marked, so that other writes pay no lookup. */
 const marks = /* @__PURE__ */ sharedByCopies("partialValues", (): { of?: WeakMap<object, Complete> } => ({}))
