@@ -126,13 +126,21 @@ const IdempotencyKey = Schema.String.check(Schema.isMinLength(1), Schema.isMaxLe
  * Returns the fingerprint of a payload: its JSON, or its decoded content if the JSON differs each time, as with a
  * random IV.
  */
-const identityOf = <P>(schema: Wire<P>, payload: P): Effect.Effect<unknown> => {
-  const encode = Schema.encodeEffect(JsonCodec.of(schema))
+const identityOf = <P>(
+  codec: JsonCodec.JsonCodec<Wire<P>>,
+  payload: P,
+  textOf = contentText
+): Effect.Effect<unknown> => {
+  const encode = Schema.encodeEffect(codec)
   const json = Effect.orDie(Effect.suspend(() => encode(payload)))
   return Effect.zipWith(json, json, (first, second) =>
-    JSON.stringify(first) === JSON.stringify(second) ? first : contentText(payload, "asStored")
+    JSON.stringify(first) === JSON.stringify(second) ? first : textOf(payload, "asStored")
   )
 }
+
+/** 634d63edc wrote each byte like any other number. */
+const formerContentText: typeof contentText = (value, mode) =>
+  contentText(value, mode)?.replaceAll(/(?<=Bytes\()[\d,]+/g, (bytes) => bytes.replaceAll(/\d+/g, 'number"$&"'))
 
 interface FunctionTable<P, A, E> {
   readonly call: Call<P, A, E>
@@ -180,7 +188,8 @@ export const functionMember = ({ error, name, payload, store, success }: Declara
       run: (p) => local!(p.args),
       keyOf: (p: Keyed<unknown>) => ({
         key: p.idempotencyKey,
-        payload: identityOf(args, p.args),
+        payload: identityOf(JsonCodec.of(args), p.args),
+        formerPayload: () => identityOf(JsonCodec.former(args), p.args, formerContentText),
         millis: local!["~serverFunction"].keyMillis
       })
     }
