@@ -141,6 +141,22 @@ export const others = (
   counts.update((all) => ({ ...all, tea: 1 }))
 ]
 
+export const stateMachines = (order: DRef.DRef<typeof Order.Type>, orders: DMap.DMap<number, typeof Order.Type>) => [
+  order.modify((old) =>
+    old._tag === "Open" ? [true, { _tag: "Paid", paidAt: 1 }] : [false, { _tag: "Open", dueAt: 1 }]
+  ) satisfies Effect.Effect<boolean, unknown, Store>,
+  // @ts-expect-error misspelt
+  order.modify((old) => (old._tag === "Open" ? [true, { ...old, deuAt: 1 }] : [false, { _tag: "Paid", paidAt: 1 }])),
+  orders.modifyAt(1, (old) =>
+    Option.isSome(old) ? Option.some({ _tag: "Paid", paidAt: 1 }) : Option.some({ _tag: "Open", dueAt: 1 })
+  ),
+  users.modifyAt(1, (old) => {
+    if (Option.isNone(old)) return old
+    if (old.value.role === "guest") return Option.some({ ...old.value, role: "admin" })
+    return Option.some({ ...old.value, role: "guest" })
+  })
+]
+
 it.effect("an update may turn a value into another member of its union, which drops the fields of the first", () =>
   Effect.gen(function* () {
     const orders = DMap.make("orders", { key, value: Order })

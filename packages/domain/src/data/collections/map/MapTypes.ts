@@ -531,9 +531,9 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * - Conflicts: writers of the key.
    * - Cost: 1 read, 1 write.
    */
-  readonly modifyAt: <Next extends V = V>(
+  readonly modifyAt: <Next extends Option.Option<V> = Option.Option<V>>(
     key: K,
-    f: ((value: Option.Option<V>) => Option.Option<Next>) & KnownFields<Next, V>,
+    f: ((value: Option.Option<V>) => Next) & KnownFields<Next, Option.Option<V>>,
     options?: SetOptions
   ) => Effect.Effect<void, StoreError, R>
   /**
