@@ -209,3 +209,51 @@ it("a default can't be taken away either", () =>
       yield* expectRefusal(planUnder(Schema.Struct({ name, plan: Schema.optionalKey(Schema.String) })))
     })
   ))
+
+const defaulting = (value: Value, given: unknown) =>
+  Schema.Struct({ name, plan: value.pipe(Schema.withDecodingDefaultKey(Effect.succeed(given))) })
+
+type Fields = Record<string, Value>
+
+describe.each<[string, (fields: Fields) => Value, (plan: object) => unknown]>([
+  ["a struct", Schema.Struct, (plan) => plan],
+  ["a class", (fields) => Schema.Class<any>("Plan")(fields), (plan) => plan],
+  ["a struct or null", (fields) => Schema.NullOr(Schema.Struct(fields)), (plan) => plan],
+  [
+    "a member of a union",
+    (fields) => Schema.TaggedUnion({ None: {}, Some: fields }),
+    (plan) => ({ _tag: "Some", ...plan })
+  ],
+  ["an array", (fields) => Schema.Array(Schema.Struct(fields)), (plan) => [plan]]
+])("a default that is %s", (_, schemaOf, wrap) => {
+  it("may gain a field with a default, which then can't change either", () =>
+    run(
+      Effect.gen(function* () {
+        const under = (fields: Fields, plan = {}) => planUnder(defaulting(schemaOf(fields), wrap(plan)))
+        const [tier, cycle] = [planOf("free"), planOf("month")]
+        yield* users(V1).set("a", ada)
+        yield* under({ tier })
+        expect(yield* under({ tier, cycle })).toEqual(wrap({ tier: "free", cycle: "month" }))
+        expect(yield* under({ tier })).toEqual(wrap({ tier: "free" }))
+        yield* expectRefusal(under({ tier, cycle }, { tier: "pro" }))
+        yield* expectRefusal(under({ tier, cycle: planOf("year") }))
+      })
+    ))
+})
+
+it.each<[string, Value, unknown, unknown]>([
+  ["None", Schema.OptionFromNullOr(name), null, "pro"],
+  ["an empty array", Schema.Array(name), [], ["pro"]],
+  ["an empty record", Schema.Record(key, name), {}, { tier: "pro" }],
+  ["an empty struct", Schema.Struct({ tier: Schema.optionalKey(name) }), {}, { tier: "pro" }],
+  ["a struct instead of null", Schema.NullOr(V1), ada, null],
+  ["a member of a union", Schema.TaggedUnion({ Free: {}, Pro: {} }), { _tag: "Free" }, { _tag: "Pro" }]
+])("a default that is %s can't change", (_, value, first, second) =>
+  run(
+    Effect.gen(function* () {
+      yield* users(V1).set("a", ada)
+      yield* planUnder(defaulting(value, first))
+      yield* expectRefusal(planUnder(defaulting(value, second)))
+    })
+  )
+)

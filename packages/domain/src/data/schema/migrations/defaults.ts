@@ -10,6 +10,7 @@ import { missingFields } from "../../../core/values/ShapeDifference.ts"
 import { childrenOf } from "../../../core/values/ShapeLayout.ts"
 import type { Codec } from "../codec/Codec.ts"
 import { runForCaller, type SchemaContext } from "../synchronous.ts"
+import { partsOfDefault } from "./defaultParts.ts"
 import { waitPast, wallMillis } from "./laterMillisecond.ts"
 
 /** Wraps one field in a struct. Decoding `{}` with it gives the field's default. */
@@ -83,6 +84,7 @@ interface Default {
   readonly name: string
   /** Such as `value.address.country`. */
   readonly path: string
+  readonly type: SchemaAST.AST
   readonly value: unknown
   readonly computeAgain: () => unknown
   /** Whether the Schema itself may write a value without the field, as with `encodingStrategy: "omit"`. */
@@ -103,6 +105,7 @@ const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): ReadonlyArray<D
     return {
       name: String(property.name),
       path: paths.get(field) ?? String(property.name),
+      type: property.type,
       value,
       computeAgain: compute,
       mayBeOmitted: !isWritten || SchemaAST.isOptional(property.type),
@@ -119,6 +122,8 @@ const textOf = (value: unknown): string => contentText(value, "asStored") ?? For
 
 export interface ComputedDefault extends Default {
   readonly text: string
+  /** The path and the text of each of its parts (`defaultParts.ts`). */
+  readonly parts: ReadonlyArray<readonly [path: string, text: string]>
   /** False for a random token or the current time. Their values differ in each process, although no code has changed. */
   readonly isConstant: boolean
 }
@@ -129,7 +134,10 @@ const computeDefaults = ({ schema }: Codec<any>, context: SchemaContext): Readon
   if (defaults.length > 0) waitPast(wallMillis())
   return defaults.map((each) => {
     const text = textOf(each.value)
-    return { ...each, text, isConstant: text === textOf(each.computeAgain()) }
+    const parts = [...partsOfDefault(each.type, each.value, each.path)].map(
+      ([path, values]) => [path, values.map(textOf).join()] as const
+    )
+    return { ...each, text, parts, isConstant: text === textOf(each.computeAgain()) }
   })
 }
 

@@ -34,18 +34,21 @@ interface ReadSchema {
 /** The hash of a default that differs at each call. */
 const varies = 0
 
-/** Stands for no default, or for `None`. It is compared with the recorded hashes, but never recorded. */
+/** Stands for no default, or for a `None` that is left out. It is compared with the recorded hashes, but never recorded. */
 const absent = 1
 
 /** Returns the defaults with which this process reads the values of a schema. */
 const defaultsFor = ({ codec, number, shape }: ReadSchema, context: SchemaContext): ReadonlyArray<RecordedDefault> => {
   const { ast } = codec.schema
-  const hashOf = ({ isConstant, text, value }: ComputedDefault) =>
-    Option.isOption(value) && Option.isNone(value) ? absent : isConstant ? murmur3(text) : varies
+  const hashesOf = ({ isConstant, mayBeOmitted, parts, path, value }: ComputedDefault) => {
+    if (mayBeOmitted && Option.isOption(value) && Option.isNone(value)) return [{ number, path, hash: absent }]
+    if (!isConstant) return [{ number, path, hash: varies }]
+    return parts.map(([at, text]) => ({ number, path: at, hash: murmur3(text) }))
+  }
   return [
     ...(lacksDefaults(ast, shape) ? knownDefaultsOf(codec, context) : [])
       .filter(({ isMissingIn }) => isMissingIn(shape))
-      .map((each) => ({ number, path: each.path, hash: hashOf(each) })),
+      .flatMap(hashesOf),
     ...absentPaths(ast, shape).map((path) => ({ number, path, hash: absent }))
   ]
 }
