@@ -26,6 +26,12 @@ const decrypt = (bytes: Uint8Array) =>
 
 const Encrypted = transforming(Schema.Uint8Array, Schema.String, (text) => encrypt(text, ++ivs), decrypt)
 const ciphers: Record<string, Schema.Codec<string, string | Uint8Array>> = {
+  "a fixed IV, and a check": transforming(
+    Schema.Uint8Array,
+    Schema.String.check(Schema.isPattern(/@/)),
+    (text) => encrypt(text, 0),
+    decrypt
+  ),
   "a random IV": Encrypted,
   "a fixed IV": transforming(Schema.Uint8Array, Schema.String, (text) => encrypt(text, 0), decrypt),
   "a fixed IV, as base64": transforming(
@@ -83,6 +89,18 @@ describe.each(Object.entries(ciphers))("a cipher with %s", (_, email) => {
       DMap.indexed("c", { key, value, indexes: { at: { key: email, of: (each) => [each.email] } } }).set(1, {
         email: secret
       }),
+    "what `of` returns": () =>
+      DMap.indexed("c", { key, value, indexes: { at: { key: Schema.String, of: (each) => [each.email] } } }).set(1, {
+        email: secret
+      }),
+    "a part of a total's group, in lower case": () => {
+      const group = Schema.Tuple([key, Schema.String])
+      return DMap.indexed("c", {
+        key,
+        value,
+        totals: { at: { key: group, of: (each, id) => [[id, each.email.toLowerCase()] as const] } }
+      }).set(1, { email: secret.toUpperCase() })
+    },
     "a total": () => DMap.indexed("c", { key, value, totals: { at: { fields: ["email"] } } }).set(1, { email: secret })
   }
   it.each(Object.entries(writes))("is refused in %s", (_, write) => run(expectRefusal(write())))
@@ -203,6 +221,20 @@ const harmless: Record<string, readonly [Schema.Codec<any, any>, unknown]> = {
   "a date": [Schema.DateFromString, new Date(0)],
   base64: [Schema.StringFromBase64, "ada"],
   "text as its bytes": [bytes("utf8"), "ada"],
+  "UTF-16": [bytes("utf16le"), "ada"],
+  "compressed text": [
+    transforming(Schema.Uint8Array, Schema.String, gzipSync, (all) => String(gunzipSync(all))),
+    "ada"
+  ],
+  "an IPv6 address as its bytes": [
+    transforming(
+      Schema.Uint8Array,
+      Schema.String,
+      (text) => Buffer.alloc(16).fill(Number(text.slice(2)), 15),
+      (all) => `::${all[15]}`
+    ),
+    "::1"
+  ],
   "hex as its bytes": [bytes("hex"), "00ff"]
 }
 
@@ -243,6 +275,29 @@ it.each(
     })
   )
 )
+
+it("`of` may return a part of an encrypted field, and a plain field with the same text", () =>
+  run(
+    Effect.gen(function* () {
+      const value = Schema.Struct({ login: Schema.String, email: Encrypted })
+      const indexing = (name: string, of: (each: typeof value.Type) => ReadonlyArray<string>) =>
+        DMap.indexed(name, { key, value, indexes: { at: { key: Schema.String, of } } })
+      const ends = indexing("ends", ({ email }) => [email.slice(-4)])
+      const logins = indexing("logins", ({ email, login }) => (email === "" ? [] : [login]))
+      yield* Effect.all([ends.set(1, { login: "", email: "1234" }), logins.set(1, { login: secret, email: secret })])
+      expect([yield* ends.by.at.keys(), yield* logins.by.at.keys()]).toEqual([[1], [1]])
+    })
+  ))
+
+it("an entry without keys does not hide that `of` returns an encrypted field", () =>
+  run(
+    Effect.gen(function* () {
+      const of = ({ email, id }: typeof entry) => (email.includes("@") && id > 0 ? [email] : [])
+      const map = DMap.indexed("c", { key, value: Mixed, indexes: { at: { key: Schema.String, of } } })
+      yield* map.set(0, { ...entry, id: 0 })
+      yield* expectRefusal(map.set(1, entry))
+    })
+  ))
 
 it("a keyed hash can be indexed, and a secret that a fixed IV encrypts can be a key", () =>
   run(

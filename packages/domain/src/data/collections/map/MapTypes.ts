@@ -7,7 +7,7 @@ import type * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import type { KnownFields } from "../../../backend/input/KnownFields.ts"
-import type { SumsEncrypted } from "./indexes/encryptedSums.ts"
+import type { ReadsEncrypted } from "./indexes/encryptedReads.ts"
 import type { IsEncrypted } from "../../schema/keys/encryptedParts.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Version } from "../../../core/commits/Version.ts"
@@ -840,7 +840,8 @@ export interface Keyed<K, V>
   readonly nullableFields?: ReadonlyArray<number> | undefined
   /** Whether a value's Schema encrypts one of the `fields`. */
   readonly isEncrypted?: IsEncrypted | undefined
-  readonly sumsEncrypted?: SumsEncrypted | undefined
+  readonly sumsEncrypted?: ReadsEncrypted | undefined
+  readonly returnsEncrypted?: ReadsEncrypted | undefined
   readonly key: Schema.Constraint
   readonly of: (value: V, key: K) => ReadonlyArray<unknown>
 }

@@ -4,7 +4,7 @@
  *
  * No Schema says that it encrypts. So each step of a transformation is *probed* with the first value that it gets in a
  * store. The step encrypts if it gives two results for that value, as a cipher with a random IV does. It also does if it
- * turns a string into as many bytes or more, and these don't contain the string.
+ * turns a string into as many bytes or more that don't contain it, and treats a long run of one digit likewise.
  */
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
@@ -30,8 +30,8 @@ type Select = (value: any, context: SchemaContext) => ReadonlyArray<unknown>
 /** Returns whether a step encrypts, or `undefined` if this value does not tell. */
 type Probe = (value: unknown, context: SchemaContext) => boolean | undefined
 
-const encoderOf = (ast: AST): Select => {
-  const encode = Schema.encodeUnknownEffect(schemaOf(ast))
+const encoderOf = (ast: AST, options?: SchemaAST.ParseOptions): Select => {
+  const encode = Schema.encodeUnknownEffect(schemaOf(ast), options)
   // Only a tuple space allows an asynchronous step. It can't be probed, and must not be started again and again.
   let isAsynchronous = false
   return (value, context) => {
@@ -62,14 +62,31 @@ const hidesText = (input: unknown, output: unknown): boolean => {
   return output.length >= text.length && !fromBytes(output).includes(fromBytes(text))
 }
 
-/** A step that holds more than the wanted part may compress it, so only its randomness counts. */
+const digits = "7".repeat(256)
+
+/**
+ * A cipher takes any text, and hides it at its full length. Compression shortens this one, and the parser of an IP address
+ * refuses it. UTF-16 and a change of case keep its digits.
+ */
+const hidesAnyText = (unchecked: Select, context: SchemaContext): boolean => {
+  const [output] = unchecked(digits, context)
+  if (!(output instanceof Uint8Array) || output.length < digits.length) return false
+  return output.filter((byte) => byte === digits.charCodeAt(0)).length < digits.length
+}
+
+/**
+ * A step that holds more than the wanted part may compress it, so only its randomness counts. `unchecked`
+ * is the step without its checks, if it takes any string.
+ */
 const probeOfStep =
-  (step: Select, path: Path): Probe =>
+  (step: Select, unchecked: Select | undefined, path: Path): Probe =>
   (input, context) => {
     const [first, second] = [step(input, context), step(input, context)].map(([output]) => partAt(output, path))
     if (Predicate.isNullish(first) || Predicate.isNullish(second)) return undefined
     const isWhole = path.length === 0 || Predicate.isObjectOrArray(input)
-    if (!isSameValue(first, second, "asStored") || (isWhole && hidesText(partAt(input, path), first))) return true
+    if (!isSameValue(first, second, "asStored")) return true
+    if (isWhole && hidesText(partAt(input, path), first))
+      return unchecked === undefined || hidesAnyText(unchecked, context)
     return input === "" ? undefined : false
   }
 
@@ -84,8 +101,10 @@ const probesOfTransformation = (ast: AST, path: Path, isKey: boolean, above: Rea
   const [link, ...later] = links
   const bare = copy(ast, { encoding: undefined })
   const next = later.length === 0 ? link.to : copy(link.to, { encoding: [...(link.to.encoding ?? []), ...later] })
-  const step = encoderOf(copy(SchemaAST.toEncoded(bare), { encoding: [copy(link, { to: SchemaAST.toType(link.to) })] }))
-  const fromStep = [probeOfStep(step, path), ...after(step, probesOf(next, path, false, above))]
+  const alone = copy(SchemaAST.toEncoded(bare), { encoding: [copy(link, { to: SchemaAST.toType(link.to) })] })
+  const step = encoderOf(alone)
+  const unchecked = alone._tag === "String" ? encoderOf(alone, { disableChecks: true }) : undefined
+  const fromStep = [probeOfStep(step, unchecked, path), ...after(step, probesOf(next, path, false, above))]
   return [...probesOf(bare, path, false, above), ...after(encoderOf(bare), fromStep)]
 }
 

@@ -269,14 +269,16 @@ export class IndexCells<K, V> {
 
   /** Whether a Schema transforms a part of the keys, and so may encrypt it. */
   get hasTransformedKeys(): boolean {
-    return (this.options.isEncrypted ?? this.options.sumsEncrypted ?? this.key.isEncrypted) !== undefined
+    const { isEncrypted, returnsEncrypted, sumsEncrypted } = this.options
+    return (isEncrypted ?? returnsEncrypted ?? sumsEncrypted ?? this.key.isEncrypted) !== undefined
   }
 
   /** Whether the keys of an entry have a part that its Schema encrypts. Cells that exist already can still be read. */
   private revealsSecret(tx: TxView, value: V, key: K): boolean {
-    const { fields, isEncrypted, of, sumsEncrypted } = this.options
+    const { fields, isEncrypted, of, returnsEncrypted, sumsEncrypted } = this.options
     if (sumsEncrypted?.(value, key, schemaContextOf(tx)) === true) return true
     if (fields !== undefined) return isEncrypted?.(value, schemaContextOf(tx)) === true
+    if (returnsEncrypted?.(value, key, schemaContextOf(tx)) === true) return true
     const inKey = this.key.isEncrypted
     return inKey !== undefined && of(value, key).some((each) => inKey(each, schemaContextOf(tx)))
   }
