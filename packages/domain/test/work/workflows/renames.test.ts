@@ -62,6 +62,10 @@ const places: Record<string, (name: string, tools: Tools) => WorkflowCode> = {
     ),
   "a step that waits inside": (name, { note }) => step(name, inOrder(note(name), go)),
   "a step inside a step that waits": (name, { does }) => step("outer", inOrder(does(name), go)),
+  "a step in a branch of a step that waits": (name, { does }) =>
+    step("outer", inParallel(inOrder(does(name), go), signal("go"))),
+  "a step in a finished branch of a step that waits": (name, { does }) =>
+    step("outer", inOrder(inParallel(does(name), Effect.void), go)),
   "a step inside a race that waits": (name, { does }) => raceNamed("race", inOrder(does(name), go)),
   "a step with a compensation inside a finished race": (name, { does, undone }) =>
     inOrder(raceNamed("race", Effect.as(undone(does(name), "refund"), 1)), go),
@@ -321,6 +325,30 @@ law("a step inside a step that has lost its race does not count", function* ({ d
   const app = yield* release(inOrder(lost, go, does("ship")))
   yield* inOrder(app.send("go"), app.result)
   assert.deepStrictEqual(log, ["inner", "ship"])
+})
+
+const lostBranches: Record<string, (branch: WorkflowCode, rival: WorkflowCode) => WorkflowCode> = {
+  "has lost a race": Effect.raceFirst,
+  "a failure has interrupted": (branch, rival) => Effect.ignore(inParallel(branch, inOrder(rival, Effect.fail("no")))),
+  "has lost a race within its own step": (branch, rival) =>
+    Effect.raceFirst(inOrder(Effect.sleep(100), step("middle", branch)), rival)
+}
+
+for (const [how, join] of Object.entries(lostBranches))
+  law(`a step that restarts need not reach the work of a branch that ${how}`, function* ({ does, log }) {
+    const branch = inOrder(Effect.sleep(500), does("late"), Effect.never)
+    const app = yield* release(
+      step("outer", inOrder(join(branch, step("rival", Effect.sleep(1_000))), go, does("ship")))
+    )
+    yield* inOrder(Effect.sleep("1 minute"), app.send("go"), Effect.sleep("1 minute"))
+    assert.deepStrictEqual([yield* app.failure, log], ["", ["late", "ship"]])
+  })
+
+law("a shutdown does not hide a rename in a branch of a step", function* ({ does, log }) {
+  const codeOf = (name: string) => step("outer", inParallel(inOrder(does(name), Effect.never), Effect.never))
+  const app = yield* release(codeOf("charge"))
+  yield* inOrder(app.worker.stop, app.deploy(codeOf("pay")), app.work, Effect.sleep("1 minute"))
+  assert.deepStrictEqual(log, ["charge"])
 })
 
 law("a child that starts again need not reach the work of its interrupt", function* ({ does, log }) {

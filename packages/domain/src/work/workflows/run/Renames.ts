@@ -9,9 +9,12 @@
  *
  * Even unchanged code does not claim:
  * - The work inside a finished step or race, and that of other compensations.
+ * - The work of a branch that a step has interrupted, such as the loser of a race. The step may restart, and end that
+ *   branch earlier.
  * - The work that followed an outcome which a resume has reset, because the function may now take another path.
  * - The cleanup after a failure that does not recur, such as a bug that was rolled back.
  */
+import * as Exit from "effect/Exit"
 import { isCleaningUp } from "../../../stm/interop/compensations.ts"
 import { type Entry, isFailure, isTimer, isWork, type Kind, labelIn, labelOf, splitLabel } from "../stored/entries.ts"
 import { unknownStep } from "../stored/progress.ts"
@@ -27,6 +30,7 @@ interface Run extends RunState {
   readonly patches: Patches
   readonly owned: OwnedWork
   readonly uses: ReadonlyMap<string, number>
+  readonly waits: ReadonlyMap<string, Wait>
 }
 
 /** Only a wait of the same sort can be a rename. `work` is a step, a race, a child or an item. */
@@ -94,6 +98,18 @@ export class Renames {
     const earlier = journal.get("awaited", label)
     const value = { phase, around: path.map(labelIn) }
     if (!earlier?.value) journal.put("awaited", label, { at: earlier?.at ?? nowMillis, value }, "later")
+    if (coroutine.step === undefined) return
+    for (const { fiber, parent } of coroutine.ancestry)
+      if (parent !== undefined) fiber.addObserver((exit) => Exit.hasInterrupts(exit) && this.noteLoss(label, coroutine))
+  }
+
+  /** Records that the branch which began some work was interrupted, unless its whole step was. */
+  private noteLoss(label: string, { step }: Coroutine): void {
+    const { journal, state, waits } = this.run
+    const entry = journal.get("awaited", label)
+    const goesOn = [...waits.values()].some((wait) => wait === step && wait.state._tag === "running")
+    if (goesOn && state._tag !== "closed" && entry !== undefined)
+      journal.put("awaited", label, { ...entry, value: { ...entry.value, hasLost: true } }, "later")
   }
 
   /** Returns the labels of the unclaimed work that a pending wait may be under a new name, the earliest first. */
@@ -154,7 +170,8 @@ export class Renames {
   /** Whether this run has claimed the work by now, or has a reason not to. */
   private isExplained({ around, entry, kind, label, phase }: Unclaimed): boolean {
     const { journal, patches } = this.run
-    if (this.isClaimed(kind, label, entry) || [label, ...around].some((it) => this.isMarked("removed", it))) return true
+    const isLeft = (it: string) => this.isMarked("removed", it) || journal.get("awaited", it)?.value?.hasLost
+    if (this.isClaimed(kind, label, entry) || [label, ...around].some(isLeft)) return true
     // Code without a patch has passed the place of its step.
     const patch = givenNamesOf(label).flatMap((name) => journal.get("patch", name)?.value || [])[0]
     if (patch !== undefined && patches.reached.mayHaveAny(patch.next)) return true
