@@ -21,11 +21,14 @@ import type { StoreError } from "../backend/StoreError.ts"
 import { checkOptions } from "../backend/input/knownOptions.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import { Store } from "../stm/store/Store.ts"
+import { tenantGuard } from "./internal/tenantGuard.ts"
 
 /** Options of `layer`. */
 export interface Options {
   /** Name of the map that holds the entries. Default `effect/key-values`. */
   readonly name?: string | undefined
+  /** Lets tenants use these entries although they are built on another store. Default: `false`, which refuses them. */
+  readonly shared?: boolean | undefined
 }
 
 type Stored = string | Uint8Array
@@ -38,22 +41,23 @@ const bytesOf = (value: Stored): Uint8Array => (typeof value === "string" ? new 
  * and a key has at most about 4,000 bytes.
  */
 export const layer = (options: Options = {}): Layer.Layer<KeyValueStore.KeyValueStore, never, Store> => {
-  checkOptions("WeftKeyValueStore.layer", options, { name: true })
+  checkOptions("WeftKeyValueStore.layer", options, { name: true, shared: true })
   return Layer.effect(
     KeyValueStore.KeyValueStore,
     Effect.map(Store, (store) => make(store, options))
   )
 }
 
-const make = (store: Store.Shape, { name = "effect/key-values" }: Options): KeyValueStore.KeyValueStore => {
+const make = (store: Store.Shape, { name = "effect/key-values", shared }: Options): KeyValueStore.KeyValueStore => {
   const entries = DMap.make(name, {
     key: Schema.String,
     value: Schema.Union([Schema.String, Schema.Uint8Array]),
     partitionBy: "local"
   })
 
+  const guard = tenantGuard("WeftKeyValueStore.layer", store, shared)
   const run = <A>(method: string, self: Effect.Effect<A, StoreError, Store>, key?: string) =>
-    Effect.mapError(Effect.provideService(self, Store, store), (cause) => {
+    Effect.mapError(guard(Effect.provideService(self, Store, store)), (cause) => {
       const { message } = cause
       return new KeyValueStore.KeyValueStoreError({ method, message, cause, ...(key === undefined ? {} : { key }) })
     })

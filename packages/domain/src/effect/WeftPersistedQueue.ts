@@ -41,11 +41,14 @@ import * as Tx from "../stm/Tx.ts"
 import { prefixes } from "../work/workflows/stored/entries.ts"
 import { type ItemQueue, itemQueue, maxItemQueues, takenItems, TakeOverItem } from "../work/workflows/stored/items.ts"
 import { deferInterruption } from "./internal/deferInterruption.ts"
+import { tenantGuard } from "./internal/tenantGuard.ts"
 
 /** Options of `layerStore`. */
 export interface Options {
   /** Prefix of the job queues. Default `effect/queue`. The queue `mails` is the `DJobs` called `effect/queue/mails`. */
   readonly name?: string | undefined
+  /** Lets tenants take from these queues although they are built on another store. Default: `false`, which refuses them. */
+  readonly shared?: boolean | undefined
   /**
    * How long the handler of a `DurableQueue` may continue after its worker is interrupted. Its item then goes to
    * another worker without using up an attempt. A plain `take` has no grace period. Default: 10 seconds.
@@ -87,7 +90,7 @@ const retry: Schedule.Schedule<unknown> = Schedule.forever.pipe(
 
 /** Provides the `PersistedQueueStore` that `PersistedQueue.layer` needs. */
 export const layerStore = (options: Options = {}): Layer.Layer<PersistedQueue.PersistedQueueStore, never, Store> => {
-  checkOptions("WeftPersistedQueue.layerStore", options, { name: true, grace: true })
+  checkOptions("WeftPersistedQueue.layerStore", options, { name: true, grace: true, shared: true })
   const { grace = "10 seconds", name: prefix = "effect/queue" } = options
   return Layer.effect(
     PersistedQueue.PersistedQueueStore,
@@ -103,11 +106,15 @@ export const layerStore = (options: Options = {}): Layer.Layer<PersistedQueue.Pe
         queues.set(name, queue)
         return queue
       }
+      const asQueueError = (cause: StoreError) =>
+        new PersistedQueue.PersistedQueueError({ message: cause.message, cause })
       const run = <A, R>(self: Effect.Effect<A, StoreError, R>) =>
-        Effect.mapError(
-          Effect.provideService(self, Store, store),
-          (cause) => new PersistedQueue.PersistedQueueError({ message: cause.message, cause })
-        )
+        Effect.mapError(Effect.provideService(self, Store, store), asQueueError)
+      // A tenant may offer to any queue. Only a take would give it the elements of others.
+      const mayTake = Effect.mapError(
+        tenantGuard("WeftPersistedQueue.layerStore", store, options.shared)(Effect.void),
+        asQueueError
+      )
       return PersistedQueue.PersistedQueueStore.of({
         offer: Effect.fnUntraced(function* (options) {
           const { element, id, name } = options
@@ -123,7 +130,8 @@ export const layerStore = (options: Options = {}): Layer.Layer<PersistedQueue.Pe
           // because of an outage or a deploy. If the item were given up, the workflow would wait for it forever. So
           // its attempts have no limit.
           const maxAttempts = options.name.startsWith(prefixes.item) ? Infinity : options.maxAttempts
-          return run(independently(take(queueOf(options.name), { ...options, maxAttempts }, graceMillis)))
+          const taken = run(independently(take(queueOf(options.name), { ...options, maxAttempts }, graceMillis)))
+          return Effect.andThen(mayTake, taken)
         },
         cleanup: ({ failedTimeToLive, timeToLive }) =>
           run(

@@ -20,11 +20,14 @@ import { Store } from "../stm/store/Store.ts"
 import { withoutCommit, withOwnCommits } from "../stm/operations/ownCommits.ts"
 import * as Tx from "../stm/Tx.ts"
 import { shortKey } from "./internal/shortKey.ts"
+import { tenantGuard } from "./internal/tenantGuard.ts"
 
 /** Options of `layerBacking`. */
 export interface Options {
   /** Name of the map that holds the results. Default `effect/results`. */
   readonly name?: string | undefined
+  /** Lets tenants use these results although they are built on another store. Default: `false`, which refuses them. */
+  readonly shared?: boolean | undefined
 }
 
 /**
@@ -32,7 +35,7 @@ export interface Options {
  * sets all entries or none. All callers share the results, so it never joins a caller's transaction.
  */
 export const layerBacking = (options: Options = {}): Layer.Layer<Persistence.BackingPersistence, never, Store> => {
-  checkOptions("WeftPersistence.layerBacking", options, { name: true })
+  checkOptions("WeftPersistence.layerBacking", options, { name: true, shared: true })
   const { name = "effect/results" } = options
   const results = DMap.make(name, {
     partitionBy: "local",
@@ -45,13 +48,14 @@ export const layerBacking = (options: Options = {}): Layer.Layer<Persistence.Bac
   return Layer.effect(
     Persistence.BackingPersistence,
     Effect.map(Store, (store) => {
+      const guard = tenantGuard("WeftPersistence.layerBacking", store, options.shared)
       const run = <A>(self: Effect.Effect<A, StoreError, Store>) =>
         Effect.mapError(
           Effect.provideService(
             withOwnCommits("WeftPersistence", self, () => withoutCommit(self, Store)),
             Store,
             store
-          ),
+          ).pipe(guard),
           (cause) => new Persistence.PersistenceError({ message: cause.message, cause })
         )
       const make = (storeId: string): Persistence.BackingPersistenceStore => {
