@@ -3,9 +3,22 @@
  * programs are not refused.
  */
 import { describe, expect, it } from "@effect/vitest"
-import { Clock, Context, Deferred, Effect, type Exit, Fiber, Layer, Logger, Option, Schema, type Scope } from "effect"
+import {
+  Clock,
+  Context,
+  Deferred,
+  Effect,
+  type Exit,
+  Fiber,
+  Layer,
+  Logger,
+  Option,
+  Schedule,
+  Schema,
+  type Scope
+} from "effect"
 import { SocketServer } from "effect/socket"
-import { Coordination, DCounter, DJobs, Lock, Store, Tx } from "@weft/domain"
+import { Coordination, DCounter, DJobs, Lock, Store, Tenants, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { endSession, Fences } from "@weft/domain/internal"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
@@ -288,4 +301,36 @@ test("a worker's handlers are not fenced by the lock under which their jobs were
   yield* Deferred.succeed(mayRun, undefined)
   yield* inStore(jobs.awaitResult(id))
   expect([yield* total, Option.getOrThrow(yield* inStore(jobs.get(id))).failure]).toEqual([1, undefined])
+})
+
+test("a tenant's workers and finalizers are not fenced by the lock under which it was opened or last used", function* () {
+  const { backend, total } = yield* makeData
+  const shared = yield* ways["a Store in memory"](backend)
+  const jobs = DJobs.make("jobs", { value: Schema.Int, keepCompleted: "1 hour", retry: Schedule.recurs(0) })
+  const closed = yield* Deferred.make<unknown, unknown>()
+  const start = Effect.all([
+    Effect.addFinalizer(() => Deferred.into(shared.add(10), closed)),
+    Effect.forkScoped(jobs.worker(shared.add))
+  ])
+  class Orgs extends Tenants.Service<Orgs>()("Orgs", {
+    backend: () => MemoryBackend.layer(),
+    layer: () => Layer.effectDiscard(start),
+    idleTimeToLive: 1
+  }) {}
+  const inTenant = <A, E>(self: Effect.Effect<A, E, Store>) => Effect.provide(self, Orgs.get("acme"))
+  const [isOpen, isDone] = [yield* Deferred.make<void>(), yield* Deferred.make<void>()]
+  yield* Effect.gen(function* () {
+    const locked = shared.lock.withLock(inTenant(Effect.andThen(Deferred.succeed(isOpen, undefined), Effect.never)))
+    const opener = yield* Effect.forkScoped(locked)
+    yield* Deferred.await(isOpen)
+    const work = Effect.flatMap(Effect.andThen(Fiber.interrupt(opener), jobs.add(1)), (id) => jobs.awaitResult(id))
+    // The last caller is interrupted under a lock, too.
+    const last = inTenant(Effect.all([Lock.unfenced(work), Deferred.succeed(isDone, undefined), Effect.never]))
+    yield* Effect.raceFirst(
+      shared.semaphore(Effect.provideContext(last, yield* Effect.context<Orgs>())),
+      Deferred.await(isDone)
+    )
+    yield* Deferred.await(closed)
+  }).pipe(Effect.provide(Orgs.layer))
+  expect(yield* total).toBe(11)
 })

@@ -12,6 +12,7 @@ import { type StoreError, Unavailable } from "../backend/StoreError.ts"
 import { onRealTimers } from "../backend/time/hostClock.ts"
 import { inBackground } from "../backend/time/timers.ts"
 import { Store } from "../stm/store/Store.ts"
+import { inherited, withInherited } from "../stm/interop/asyncContext.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
 import type { PartitionStores } from "./PartitionStores.ts"
 
@@ -56,16 +57,17 @@ export const make = Effect.fnUntraced(function* <A, E, R>(stores: PartitionStore
   const layerScope = yield* Scope.fork(yield* Effect.scope, "parallel")
   const background = yield* Scope.fork(yield* Effect.scope, "parallel")
   const context = yield* Effect.context<R>()
+  const regions = inherited()
   const builds = new Map<number, Fiber.Fiber<Context.Context<A | Store>, E>>()
 
-  // A build has its own fiber and context, because several callers share it, and a caller may be inside a transaction.
+  // A build has its own fiber and context, because several callers share it, and a caller may be inside a transaction
+  // or under a lock.
   const buildOnce = (index: number, store: StoreShape) => {
     const known = builds.get(index)
     const exit = known?.pollUnsafe()
     if (known !== undefined && (exit === undefined || Exit.isSuccess(exit))) return Fiber.join(known)
-    const fiber = Effect.runSync(
-      Effect.setContext(Effect.forkIn(build(index, store, layerScope, servicesInsideLayer), background), context)
-    )
+    const forked = Effect.forkIn(build(index, store, layerScope, servicesInsideLayer), background)
+    const fiber = Effect.runSync(Effect.setContext(withInherited(regions, forked), context))
     builds.set(index, fiber)
     return Fiber.join(fiber)
   }

@@ -18,6 +18,7 @@ import * as Scope from "effect/Scope"
 import { Backend } from "../backend/Backend.ts"
 import { millisOption } from "../backend/input/durations.ts"
 import type { StoreShape } from "../stm/engine/StoreKey.ts"
+import { inherited, withInherited } from "../stm/interop/asyncContext.ts"
 import { buildOnStore, type LayerOption } from "../stm/store/buildOnStore.ts"
 import { Store } from "../stm/store/Store.ts"
 import { type LocalWork, localWork } from "../data/leases/LocalWork.ts"
@@ -66,6 +67,7 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
 ): Effect.fn.Return<OpenTenants<K, A, E>, never, R | Scope.Scope> {
   if (idleTimeToLive !== undefined) millisOption(`The idleTimeToLive of ${id}`, idleTimeToLive)
   const context = yield* Effect.context<R>()
+  const regions = inherited()
   const memoMap = Layer.CurrentMemoMap.forkOrCreate(context)
   const byName = MutableHashMap.empty<K, OpenTenant<Store | A, E>>()
   const isAnyKept = Latch.makeUnsafe()
@@ -97,8 +99,9 @@ export const openTenants = Effect.fnUntraced(function* <K, A, E, R>(
   }, Effect.uninterruptible)
   // All tenants have the same queues and functions, so only the annotation tells their logs apart. The context is
   // replaced, because an `RcMap` would add the services of a caller, such as its request, its locks or its transaction.
+  // A caller's locks are in the async context, too.
   const forTenant = <B, E2>(name: K, self: Effect.Effect<B, E2, R>) =>
-    Effect.setContext(Effect.annotateLogs(self, "namespace", name), context)
+    Effect.setContext(withInherited(regions, Effect.annotateLogs(self, "namespace", name)), context)
   const lookup = (name: K) => Effect.flatMap(Effect.scope, (entry) => forTenant(name, openEntry(name, entry)))
   const tenants: RcMap.RcMap<K, OpenTenant<Store | A, E>> = yield* RcMap.make({ lookup })
   const acquire = Effect.fnUntraced(function* (name: K) {

@@ -7,7 +7,7 @@
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import { sharedByCopies } from "../../backend/copies.ts"
 
 /** Something that code runs under. */
@@ -76,3 +76,14 @@ export const runSharedWith = <R>(context: Context.Context<R>) => {
   return <A, E>(effect: Effect.Effect<A, E, R>): Fiber.Fiber<A, E> =>
     inherited().length === 0 ? run(effect) : state.storage!.run(state.nothing, run<A, E>, effect)
 }
+
+/**
+ * Runs an effect with the list of the service to which it belongs, in place of its caller's. For what a service builds
+ * at the first call, and keeps for all callers.
+ */
+export const withInherited = <A, E, R>(list: Inherited, self: Effect.Effect<A, E, R>): Effect.Effect<A, E, R> =>
+  Effect.contextWith((context: Context.Context<R>) => {
+    if (inherited().length + list.length === 0 || state.storage === undefined) return self
+    const start = Effect.sync(() => state.storage!.run(list, Effect.runForkWith(context)<A, E>, self))
+    return Effect.acquireUseRelease(start, Fiber.join, Fiber.interrupt)
+  })
