@@ -1,8 +1,8 @@
 /** What the handler of a subscription's worker may write, while its worker has its turn and after it has lost it. */
-import { Context, Effect, Fiber, Latch, Layer, Logger, Schema, type Scope } from "effect"
+import { Context, Deferred, Effect, Fiber, Latch, Layer, Logger, Schema, type Scope } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
-import { DCounter, DRef, DTopic, Partitions, Store } from "@weft/domain"
+import { DCounter, DQueue, DRef, DTopic, Partitions, Store } from "@weft/domain"
 import { endSession, InspectProcesses } from "@weft/domain/internal"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Client, Collections, ServerFunction } from "@weft/server"
@@ -19,7 +19,8 @@ const visit = ServerFunction.make("visit", {
   partition: { of: Shards, by: ({ user }) => user },
   run: () => visits.add(1)
 })
-const api = { changes, status, visit }
+const replies = DQueue.make("replies", { value: Schema.String })
+const api = { changes, replies, status, visit }
 
 type Step<A = unknown> = Effect.Effect<A, unknown, any>
 
@@ -67,6 +68,32 @@ describe.each(["on a store", "in a typed client", "in a client without async con
     yield* Effect.all([h.status.get, resumed.open, Fiber.join(stopping)])
     expect(yield* status.get).toBe("paid")
   })
+
+  test("leaves running a fiber that writes after its worker has stopped", function* () {
+    const [scope, forked] = [yield* Effect.scope, Deferred.makeUnsafe<Fiber.Fiber<unknown, unknown>>()]
+    const background = Effect.flatMap(h.replies.take, (reply) => h.status.set(reply))
+    const isBusy = Latch.makeUnsafe()
+    const first = Deferred.into(Effect.forkIn(background, scope, { startImmediately: true }), forked)
+    // The stop interrupts the handler of a later message.
+    const later = Effect.andThen(isBusy.open, Effect.never)
+    const worker = yield* start(Effect.suspend(() => (Deferred.isDoneUnsafe(forked) ? later : first)))
+    yield* Effect.all([changes.publish("shipped"), isBusy.await, Fiber.interrupt(worker), endSessions])
+    yield* Effect.all([replies.offer("delivered"), Effect.flatMap(Deferred.await(forked), Fiber.join)])
+    expect(yield* status.get).toBe("delivered")
+  })
+
+  if (!side.includes("without"))
+    test("writes nothing in async code that outlives its interruption", function* () {
+      const [begun, resumed] = [Latch.makeUnsafe(), Promise.withResolvers<void>()]
+      const write = Effect.provideContext(h.status.set("paid"), yield* Effect.context<Store>())
+      let late: Promise<unknown>
+      const call = Effect.promise(() => (late = resumed.promise.then(() => Effect.runPromiseExit(write))))
+      const worker = yield* start(Effect.all([call, begun.open], { concurrency: 2 }))
+      yield* Effect.all([begun.await, Fiber.interrupt(worker), endSessions])
+      resumed.resolve()
+      expect(String(yield* Effect.promise(() => late))).toContain("nothing was written")
+      expect(yield* status.get).toBe("placed")
+    })
 
   test("writes to a partition", function* () {
     const outcome = Latch.makeUnsafe()

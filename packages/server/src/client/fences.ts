@@ -14,6 +14,7 @@ import {
   ambientFencesOf,
   type Fence,
   Fences,
+  isStillUnder,
   refuseAfterLockLoss,
   stopAfterLockLoss,
   stopIfLost,
@@ -77,7 +78,8 @@ export const withSessionHeaders = <A>(
   const explicit = fiber.getRef(Fences)
   const ambient = isWrite ? ambientFencesOf(fiber) : undefined
   const all = session === undefined ? headers : { ...headers, [sessionHeader]: JSON.stringify(session.name) }
-  const call = explicit.length > 0 || ambient?.length ? fenced(connection, explicit, ambient, all, send) : send(all)
+  const call =
+    explicit.length > 0 || ambient?.length ? fenced(fiber, connection, explicit, ambient, all, send) : send(all)
   if (session === undefined) return call
   // If the session is not confirmed yet, this call may reach the server before the call that opens the session. In that
   // case, wait for the session and send it again.
@@ -90,6 +92,7 @@ export const withWriteHeaders: typeof withSessionHeaders = (fiber, connection, h
 
 /** `ambient` is `undefined` for a read, which only the connection's own locks fence. */
 const fenced = <A>(
+  fiber: Fiber.Fiber<unknown, unknown>,
   connection: Connection,
   explicit: ReadonlyArray<Fence>,
   ambient: ReadonlyArray<Fence> | undefined,
@@ -109,12 +112,16 @@ const fenced = <A>(
     })
   }
   const afterLoss = (fence: Fence): Effect.Effect<A, StoreError> => {
+    if (!isStillUnder(fiber, fence)) {
+      const isOther = (each: Fence) => each !== fence
+      return fenced(fiber, connection, explicit.filter(isOther), ambient?.filter(isOther), headers, send)
+    }
     const stop = () => (explicit.includes(fence) ? stopAfterLockLoss(fence, "call") : refuseAfterLockLoss(fence))
     if (isOwn(fence, connection) || fence.isReleased() || fence.wasLost()) return stop()
     return Effect.flatMap(fence.confirm, (isHeld) => {
       if (!isHeld) return stop()
       addCopy(fence, connection)
-      return fenced(connection, explicit, ambient, headers, send)
+      return fenced(fiber, connection, explicit, ambient, headers, send)
     })
   }
   const call = () =>

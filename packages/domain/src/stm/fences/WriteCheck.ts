@@ -16,7 +16,7 @@ import { type Engine, engineIn } from "../engine/Engine.ts"
 import { writesData } from "../interop/strayWrites.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Participant, Work } from "../kernel/Participant.ts"
-import { ambientFencesOf, refuseAfterLockLoss } from "./ambientFences.ts"
+import { ambientFencesOf, isStillUnder, refuseAfterLockLoss } from "./ambientFences.ts"
 import { addCopy, type Fence, fencesIn, sharesData, stopAfterLockLoss, stopIfLost } from "./LockFences.ts"
 
 /** How long to wait for a replica that lacks the lock's request. */
@@ -61,18 +61,28 @@ class WriteCheck implements Participant {
     if (!hasSucceeded || !isWriting || this.checked === attempt) return undefined
     this.checked = attempt
     const engine = engineIn(attempt)
+    const unlessOver = (fence: Fence, stop: () => Effect.Effect<void, StoreError>) => () =>
+      isStillUnder(transaction.fiber, fence) ? stop() : Effect.void
     const foreign = this.foreign.map((fence) =>
       sharesData(fence, engine)
-        ? ifGone(attempt, fence, () => stopAfterLockLoss(fence, "transaction"))
-        : stopIfLost(fence, "transaction")
+        ? ifGone(
+            attempt,
+            fence,
+            unlessOver(fence, () => stopAfterLockLoss(fence, "transaction"))
+          )
+        : Effect.suspend(unlessOver(fence, () => stopIfLost(fence, "transaction")))
     )
-    // The lock may have ended normally since the transaction began.
-    const isCurrent = (fence: Fence) => ambientFencesOf(transaction.fiber).includes(fence)
-    // An ambient fence is inherited by all that its work starts, such as the workers of a tenant that it opens. So it
+    // An ambient fence is inherited by all that its work starts, such as a runtime that it is the first to use. So it
     // does not stop writes to other stores.
     const ambient = this.ambient
       .filter((fence) => sharesData(fence, engine))
-      .map((fence) => ifGone(attempt, fence, () => (isCurrent(fence) ? refuseAfterLockLoss(fence) : Effect.void)))
+      .map((fence) =>
+        ifGone(
+          attempt,
+          fence,
+          unlessOver(fence, () => refuseAfterLockLoss(fence))
+        )
+      )
     return Effect.all([this.overdue ?? Effect.void, ...foreign, ...ambient], { discard: true })
   }
 }

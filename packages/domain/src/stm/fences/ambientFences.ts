@@ -116,6 +116,21 @@ export const ambientFencesOf = (fiber: AnyFiber): ReadonlyArray<Fence> => {
 export const isUnderLock = (fiber: AnyFiber): boolean =>
   fencesIn(fiber.context).length > 0 || ambientFencesOf(fiber).length > 0
 
+/** Whether a fence still applies to the running fiber. Its work may have ended normally since a write began. */
+export const isStillUnder = (fiber: AnyFiber, fence: Fence): boolean =>
+  fencesIn(fiber.context).includes(fence) || ambientFencesOf(fiber).includes(fence)
+
+/**
+ * For work that consists of many independent parts. Ends the fence that a lock's `guard` has begun, and begins one for
+ * the next part. So the interruption of one part does not fence what the earlier ones have left running.
+ */
+export const fenceNextPart = (fence: Fence): AmbientFence => {
+  for (const region of inherited()) if (isLock(region) && region.fence === fence) endRegion(region)
+  const ambient = makeAmbient(fence)
+  setInherited(withRegion(ambient))
+  return ambient
+}
+
 /** Returns a context in which the locks of the running fiber don't apply. Locks that are taken in it do. */
 export const withoutLocks = <R>(context: Context.Context<R>): Context.Context<R> =>
   fencesIn(context).length === 0 && !mayHaveAny()

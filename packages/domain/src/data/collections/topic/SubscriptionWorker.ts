@@ -20,7 +20,9 @@ import { StoreError } from "../../../backend/StoreError.ts"
 import type { Stamp } from "../../../core/keys/Key.ts"
 import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.ts"
 import type { Grace } from "../../../stm/client/Grace.ts"
+import { fenceNextPart } from "../../../stm/fences/ambientFences.ts"
 import { type Fence, Fences, fencesIn } from "../../../stm/fences/LockFences.ts"
+import { endRegion, type Region } from "../../../stm/interop/asyncContext.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 import { type GraceOptions, retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { logOnFailure } from "../../leases/workerLifecycle.ts"
@@ -98,6 +100,8 @@ export class SubscriptionWorker<M extends Positioned> {
   private readonly source: Source<M>
   /** The context inside the lock, while the slot runs. */
   private locked!: Context.Context<any>
+  /** The ambient fence of the running handler. */
+  private ambient!: Region
   private failed: HeldMessage<M> | undefined
   private unacknowledged: HeldMessage<M> | undefined
 
@@ -109,10 +113,16 @@ export class SubscriptionWorker<M extends Positioned> {
   run(definition: Definition, options: GraceOptions | undefined, runSlots: RunSlots<HeldMessage<M>>): Call<never> {
     const leases: SlotLeases<HeldMessage<M>, unknown> = {
       // The cast hides `StandBy`, which `whileActive` catches.
-      take: (restore) => restore(Effect.provideContext(this.take(), this.locked)) as Call<HeldMessage<M>>,
+      take: (restore) =>
+        Effect.map(restore(Effect.provideContext(this.take(), this.locked)) as Call<HeldMessage<M>>, (held) => {
+          this.ambient = fenceNextPart(fencesIn(this.locked).at(-1)!)
+          return held
+        }),
       // The next take acknowledges, because a take can be interrupted while it waits for the store. It does not wait
       // for the effect of `end`, so the outcome is noted immediately.
       end: (held, exit) => {
+        // The promise of an interrupted handler may still be running.
+        if (!Exit.hasInterrupts(exit)) endRegion(this.ambient)
         this.unacknowledged = Exit.isSuccess(exit) ? held : undefined
         this.failed = Exit.isSuccess(exit) ? undefined : held
         return Effect.void
