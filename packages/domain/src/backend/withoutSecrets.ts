@@ -27,10 +27,16 @@ const foreignMarks: ReadonlyArray<string> = ["stack", "headers", "config", "requ
 /** Anything deeper is left out, so that a long chain of causes can't overflow the stack. */
 const maxDepth = 32
 
-/** Credentials that clients quote in their messages: a URL's password, a parameter of its query, and a header. */
+/** Credentials that clients quote in their messages. */
 const credentials: ReadonlyArray<RegExp> = [
+  // A URL's password, also with a slash that makes the URL invalid, and a token in place of its user.
   /(:\/\/[^\s/:@]*:)[^\s/]+(?=@)/g,
-  /([?&][\w.-]{0,40}(?:token|key|secret|password|signature|sig|credential|auth)=)[^\s&#"')]+/gi,
+  /(:\/\/[^\s/:@[]*:)(?!\d+[/?#])[^\s@"]{1,256}(?=@)/g,
+  /(\bhttps?:\/\/)[^\s/:@?#"]+(?=:?@)/g,
+  // The header that `fetch` refuses, and the parameters of a failed query of Drizzle.
+  /(\bHeaders\.\w+: ")[^"]+(?=" is an invalid header value)/g,
+  /(\nparams: )(?!<redacted>)[^]*?(?=\n {4}at |, caused by |$)/g,
+  /([?&][\w.-]{0,40}(?:token|key|secret|password|passwd|pass|pwd|jwt|signature|sig|credential|auth)=)[^\s&#"')]+/gi,
   /(\b(?:Bearer|Basic) )(?![A-Z]?[a-z]+(?![\w+/=-]))[\w.~+/=-]{8,}/g
 ]
 
@@ -183,11 +189,13 @@ const inDeclaration = (ast: SchemaAST.Declaration, value: Fields, isCaught: bool
 }
 
 const inUndeclared = (ast: SchemaAST.AST, value: unknown, isCaught: boolean): unknown => {
-  if (!Predicate.isObjectKeyword(value)) return value
+  if (!Predicate.isObjectKeyword(value) && typeof value !== "string") return value
   switch (ast._tag) {
     case "Unknown":
     case "Any":
     case "ObjectKeyword":
+      // A text is data, unless it was caught.
+      if (typeof value === "string" && ast.encoding === undefined) return value
       // `Schema.Defect` is `Unknown` with an encoding.
       return redacted(value, isCaught || ast.encoding !== undefined)
     case "Suspend":
@@ -200,12 +208,13 @@ const inUndeclared = (ast: SchemaAST.AST, value: unknown, isCaught: boolean): un
       if (!Array.isArray(value)) return value
       return mapItems(value, (item, i) => inUndeclared(ast.elements[i] ?? ast.rest[0] ?? ast, item, isCaught))
     case "Objects":
+      if (typeof value === "string") return value
       return mapFields(value, (field, key) => {
         const part = ast.propertySignatures.find(({ name }) => name === key) ?? ast.indexSignatures[0]
         return part === undefined ? field : inUndeclared(part.type, field, caughtField.test(key))
       })
     case "Declaration":
-      return inDeclaration(ast, value, isCaught)
+      return typeof value === "string" ? value : inDeclaration(ast, value, isCaught)
     default:
       return value
   }

@@ -1,6 +1,7 @@
 /** What is left of the errors of libraries, and of the application's own, when they are stored or logged. */
 import { inspect } from "node:util"
-import { Cause, Context, Data, DateTime, Effect, HashMap, Option, Redacted, Schema } from "effect"
+import { DrizzleQueryError } from "drizzle-orm"
+import { Cause, Context, Data, DateTime, Effect, HashMap, Option, Redacted, Result, Schema } from "effect"
 import { HttpClientError, HttpClientRequest, HttpClientResponse } from "effect/http"
 import { DatabaseError } from "pg"
 import { describe, expect, it } from "vitest"
@@ -24,6 +25,8 @@ const request = HttpClientRequest.post("https://bank.example/charges").pipe(
 const answer = HttpClientResponse.fromWeb(request, new Response(secret, { status: 503, headers: { "x-s": secret } }))
 
 /** An error, and what its description must still say. */
+const thrownBy = (f: () => unknown) => Result.merge(Result.try(f))
+
 const errors: Record<string, readonly [unknown, ...Array<string>]> = {
   "an error with its request": [axios(), "Unavailable", "ERR_BAD_RESPONSE", "503", "config, response", "at axios"],
   "a secret at the top level": [Object.assign(new Error("Invalid URL"), { input: secret }), "Invalid URL", "input"],
@@ -61,6 +64,11 @@ const errors: Record<string, readonly [unknown, ...Array<string>]> = {
   "a password in a message": [new Error(`No: https://ada:${secret}@bank.example/a`), "ada:<redacted>@bank.example/a"],
   "a key in a query": [new Error(`No: https://a.example/?page=2&api_key=${secret}&q=1`), "page=2", "q=1"],
   "a URL": [new Declined({ url: new URL(`https://a.example/?token=${secret}`) }), "a.example"],
+  "a token as the user of a URL": [thrownBy(() => new Request(`https://${secret}@a.example/b`)), "@a.example/b"],
+  "a password with a slash": [thrownBy(() => new Request(`https://ada:a/${secret}@a.example`)), "ada:<redacted>@a"],
+  "a header that fetch refuses": [thrownBy(() => new Headers({ "x-key": `${secret}\nx` })), "invalid header value"],
+  "the parameters of Drizzle": [new DrizzleQueryError("select $1", [`a\n${secret}`]), "select $1"],
+  "a short name of a password": [new Error(`GET /a?pwd=${secret}&page=2`), "page=2"],
   "a header in a message": [`"Bearer ${secret}" is an invalid header value`, "invalid header value"]
 }
 
@@ -94,6 +102,18 @@ it("keeps the class of an own error and the frames of its cause, and does not ch
   expect(Cause.squash(causeWithoutSecrets(cause))).toBeInstanceOf(Declined)
   expect(Cause.pretty(causeWithoutSecrets(cause))).toContain("at charge")
   expect(error.cause).toHaveProperty("config", config)
+})
+
+it("leaves a URL with a port and an @ in its path", () => {
+  for (const url of ["http://a.example:8080/users/@me", "http://[::1]:80/a@b", "https://a.example/@ada"])
+    expect(errorWithoutSecrets(url)).toBe(url)
+})
+
+it("hides the credentials in a text that a typed error has as its defect, and in no other", () => {
+  const text = `https://ada:${secret}@a.example`
+  const schema = Schema.Struct({ cause: Schema.Defect(), data: Schema.Unknown, text: Schema.String })
+  const error = typedErrorWithoutSecrets(schema, { cause: text, data: text, text })
+  expect(error).toEqual({ cause: "https://ada:<redacted>@a.example", data: text, text })
 })
 
 it("survives cycles, long chains and getters that throw", () => {
