@@ -7,3 +7,13 @@ it.each(["repeat", "declareSchedules"])("a Cron of %s without a zone keeps that 
   // 10:00 in Tokyo is 1:00 in UTC.
   expect(JSON.parse(output)).toEqual({ first: 1, since: [0, 24, 48, 72], listsZone: false })
 })
+
+// The sign of a POSIX zone is the reverse of the usual one.
+it.each([
+  ["GMT+2", 12],
+  ["UTC-3", 7]
+])("also if that host has TZ=%s, which has no name", (zone, first) => {
+  const worker = `${import.meta.dirname}/zonesWorker.ts`
+  const output = execFileSync(process.execPath, [worker, "repeat", zone], { encoding: "utf8" })
+  expect(JSON.parse(output)).toEqual({ first, since: [0, 24, 48, 72], listsZone: false })
+})

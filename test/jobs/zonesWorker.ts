@@ -20,7 +20,7 @@ const dayIn = (zone: string) =>
   })
 
 const [schedule] = await Sim.make().run(
-  Effect.forEach(["Asia/Tokyo", "America/Los_Angeles", "UTC", "Asia/Tokyo"], dayIn).pipe(
+  Effect.forEach([process.argv[3] ?? "Asia/Tokyo", "America/Los_Angeles", "UTC", "Asia/Tokyo"], dayIn).pipe(
     Effect.andThen(bills.schedules()),
     Effect.provide(Store.layerMemory),
     Effect.provideService(Sessions.Lease, "1 day")

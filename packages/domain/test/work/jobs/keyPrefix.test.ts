@@ -16,7 +16,7 @@ const Salted = Schema.String.pipe(
     SchemaTransformation.transform({ decode: (text) => text.slice(1), encode: (text) => `${salt++ % 10}${text}` })
   )
 )
-const salted = DJobs.make("salted", { value: Salted })
+const salted = DJobs.make("salted", { value: Salted, retry })
 
 type Queue = typeof prices
 const id = "tea"
@@ -102,4 +102,13 @@ describe("a plain id", () => {
     expect(await keysOfNext(prices, "100", "100")).toEqual(new Set(["prices:tea"]))
     expect(await keysOfNext(salted, "100", "100")).toEqual(new Set(["salted:tea"]))
   })
+})
+
+it("a job that has failed keeps its key if an equal value with other bytes replaces it", async () => {
+  const replace = (value: string) => salted.add(value, { id, onDuplicate: "replace" })
+  const [first, same, other] = await play(
+    Effect.forEach(["100", "100", "200"], (value) => Effect.andThen(replace(value), fail(salted)))
+  )
+  expect(same).toBe(first)
+  expect(other).not.toBe(first)
 })

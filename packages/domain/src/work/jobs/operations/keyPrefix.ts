@@ -33,10 +33,13 @@ const isSeries = ({ metadata: { added, uniqueUntil = added } }: Given, { onDupli
 
 const textOf = (value: Value): string => fromBytes(withSchemaNumber(value.bytes, 0))
 
-const hasSameBytes = ({ cells }: JobIds, tx: TxView, last: StoredJob, { value }: Given): boolean => {
+const hasSameSize = (last: StoredJob, { value }: Given): boolean =>
+  (last.metadata.valueBytes ?? last.value?.size) === value.size
+
+const hasSameBytes = ({ cells }: JobIds, tx: TxView, last: StoredJob, job: Given): boolean => {
   // The size spares the read of a large value.
-  const stored = (last.metadata.valueBytes ?? last.value?.size) === value.size ? cells.getValue(tx, last) : undefined
-  return stored !== undefined && textOf(stored) === textOf(value)
+  const stored = hasSameSize(last, job) ? cells.getValue(tx, last) : undefined
+  return stored !== undefined && textOf(stored) === textOf(job.value)
 }
 
 /** Equal values differ in their bytes if they are encrypted, or if the Schema has changed. */
@@ -63,7 +66,9 @@ export const keyPrefixOf = (
   const isPlain = !isSeries(job, options)
   if (last === undefined || last.metadata.state === "used") return isPlain ? prefix : newMark()
   if (isDone(last.metadata) && !isPlain) return newMark()
-  if (!hasSameBytes(queue, tx, last, job) && !(isPlain && decodesSame(queue, tx, last, job))) return newMark()
+  // A series gets many values, so it decodes only those of the same size.
+  const mayBeEqual = isPlain || hasSameSize(last, job)
+  if (!hasSameBytes(queue, tx, last, job) && !(mayBeEqual && decodesSame(queue, tx, last, job))) return newMark()
   // A job that is not done may have sent its key already. After one that is done, the store's prefix may be new.
   return isDone(last.metadata) ? withMark(prefix, last.metadata.prefix?.match(markPattern)?.[0]) : last.metadata.prefix
 }
