@@ -2,7 +2,7 @@
  * Tests the backup and the restore of all tenants. `stores.before(call, tenant, effect)` injects a failure or a
  * concurrent call before a call to a tenant's store. `save` makes a backup, and `load` restores it.
  */
-import { copyFileSync, readdirSync, statSync } from "node:fs"
+import { copyFileSync, readdirSync, statSync, writeFileSync } from "node:fs"
 import * as NodeFileSystem from "@effect/platform-node/NodeFileSystem"
 import { Array as Arr, Effect, FileSystem, Layer, Logger, Option, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
@@ -108,6 +108,20 @@ test("a backup that lacks a tenant fails, and can't be restored", function* ({ l
   yield* write("a", "monday")
   stores.before("open", "a", down)
   expect((yield* Effect.flip(save)).message).toContain("not complete")
+  expect((yield* Effect.flip(load())).message).toContain("no readable application.json")
+})
+
+test("a backup of a later format is refused as such, whatever else its manifest has", function* ({
+  folder,
+  load,
+  save
+}) {
+  yield* save
+  writeFileSync(`${folder}/application.json`, JSON.stringify({ format: 2, stores: {} }))
+  expect((yield* Effect.flip(load())).message).toMatch(
+    /has format 2, and this version of Weft .* A newer Weft wrote it/
+  )
+  writeFileSync(`${folder}/application.json`, JSON.stringify({ format: 1, stores: {} }))
   expect((yield* Effect.flip(load())).message).toContain("no readable application.json")
 })
 

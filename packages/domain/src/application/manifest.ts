@@ -16,6 +16,9 @@ import { inParallel, type ListedPart, type TrackProgress } from "./Part.ts"
 
 const manifestFile = "application.json"
 
+/** The format that this version of Weft writes and reads. */
+const format = 1
+
 /** The directory of a class of tenants, when the tenants were copied. Only a tenant that was ready has a file. */
 const Entries = Schema.Array(Schema.Tuple([Schema.String, Entry]))
 
@@ -32,7 +35,10 @@ const PartJson = Schema.Struct({
   entries: Schema.optional(Entries)
 })
 
-const Manifest = Schema.fromJsonString(Schema.Struct({ format: Schema.Literal(1), parts: Schema.Array(PartJson) }))
+const Manifest = Schema.fromJsonString(Schema.Struct({ format: Schema.Literal(format), parts: Schema.Array(PartJson) }))
+
+/** All that is known of the manifest of a later format. */
+const NewerManifest = Schema.fromJsonString(Schema.Struct({ format: Schema.Int.check(Schema.isGreaterThan(format)) }))
 
 /** The backup of one store. `file` is its path within the folder. */
 export interface SavedFile extends Backup.Summary {
@@ -54,7 +60,7 @@ export interface Verified {
 }
 
 export const writeManifest = Effect.fnUntraced(function* (folder: string, parts: ReadonlyArray<SavedPart>) {
-  const text = yield* Effect.orDie(Schema.encodeEffect(Manifest)({ format: 1, parts }))
+  const text = yield* Effect.orDie(Schema.encodeEffect(Manifest)({ format, parts }))
   yield* writeAtomically(`${folder}/${manifestFile}`, Stream.encodeText(Stream.succeed(text)), () => Effect.void)
 })
 
@@ -63,7 +69,10 @@ const list = Effect.fnUntraced(function* (folder: string) {
   const path = `${folder}/${manifestFile}`
   const former = (yield* fs.exists(path)) ? [] : yield* listFormer(folder)
   if (former.length > 0) return { parts: former, isFormer: true }
-  const parts: ReadonlyArray<ListedPart> = (yield* Schema.decodeEffect(Manifest)(yield* fs.readFileString(path))).parts
+  const text = yield* fs.readFileString(path)
+  const newer = Schema.decodeOption(NewerManifest)(text)
+  if (newer._tag === "Some") return { newerFormat: newer.value.format }
+  const parts: ReadonlyArray<ListedPart> = (yield* Schema.decodeEffect(Manifest)(text)).parts
   return { parts, isFormer: false }
 })
 
@@ -75,6 +84,10 @@ export const verify = Effect.fnUntraced(function* (folder: string, trackProgress
       { cause }
     )
   )
+  if (listed.newerFormat !== undefined)
+    return yield* invalidInput(
+      `The backup ${folder} has format ${listed.newerFormat}, and this version of Weft reads format ${format}. Nothing was changed. A newer Weft wrote it, so use that version`
+    )
   const verifyFile = Effect.fnUntraced(function* ({ checksum, file, tenant }: ListedPart["files"][number]) {
     const summary = yield* Effect.catchTag(
       Backup.verify(Backup.fromFile(`${folder}/${file}`), { onProgress: trackProgress?.() }),
