@@ -344,6 +344,16 @@ for (const [how, join] of Object.entries(lostBranches))
     assert.deepStrictEqual([yield* app.failure, log], ["", ["late", "ship"]])
   })
 
+law("a step that takes another path when it restarts stalls with advice for that", function* ({ does, log }) {
+  const unlessDone = Effect.suspend(() => (log.includes("create") ? Effect.void : does("create")))
+  const code = step("outer", inOrder(unlessDone, go, does("mail")))
+  const app = yield* release(code)
+  yield* inOrder(Effect.sleep("1 minute"), app.send("go"))
+  assert.include(yield* app.failure, "has restarted and taken another path")
+  yield* inOrder(app.deploy(inOrder(added("mail"), code)), app.result)
+  assert.deepStrictEqual(log, ["create", "mail"])
+})
+
 law("a shutdown does not hide a rename in a branch of a step", function* ({ does, log }) {
   const codeOf = (name: string) => step("outer", inParallel(inOrder(does(name), Effect.never), Effect.never))
   const app = yield* release(codeOf("charge"))

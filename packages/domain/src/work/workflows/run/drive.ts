@@ -52,10 +52,13 @@ export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: un
     cause === undefined ? undefined : { cause }
   )
 
+const otherPathHint =
+  ". If the code is unchanged, the step around it has restarted and taken another path. Use added, and move what decides the path into a nested step"
+
 /** The error of a run that holds back a wait. It leaves the job to workers with other code. */
 const mayBeRenamed = (run: WorkflowRun, wait: Wait): Error =>
   new UnreadableWork(
-    `${run.label} has stalled, because ${describe(wait.label)} is new, and this code has not reached ${listOf(run.renames.oldNamesOf(wait))}. A rename would repeat that. Nothing was repeated or undone. Roll back, or mark the change with WeftWorkflow.patched, added or removed`
+    `${run.label} has stalled, because ${describe(wait.label)} is new, and this code has not reached ${listOf(run.renames.oldNamesOf(wait))}. A rename would repeat that. Nothing was repeated or undone. Roll back, or mark the change with WeftWorkflow.patched, added or removed${wait.coroutine.step === undefined ? "" : otherPathHint}`
   )
 
 /**
