@@ -1,9 +1,9 @@
 /** The option `layer` of `Partitions.Service`, which builds services once for each partition. */
-import { Context, Deferred, Effect, Layer, Schema, Stream } from "effect"
+import { Context, Deferred, Effect, Layer, Schema, type Scope, Stream } from "effect"
 import { Activity, Workflow, type WorkflowEngine } from "effect/workflow"
 import { describe, expect, expectTypeOf, it } from "vitest"
 import * as WeftWorkflow from "../../src/work/workflows/WeftWorkflow.ts"
-import { DCounter, DJobs, Partitions, Store, type StoreError, Tx } from "../../src/index.ts"
+import { DCounter, DJobs, Lock, Partitions, Store, type StoreError, Tx } from "../../src/index.ts"
 import { keysOf, Servers, simulate } from "./support.ts"
 
 class Index extends Context.Service<Index, number>()("Index") {}
@@ -111,6 +111,32 @@ describe("the Layer of a partition", () => {
         servers.down.clear()
         yield* Deferred.await(isBack)
         expect(built).toEqual([0, 2, 1, 1])
+      })
+    ))
+
+  it("is not fenced by the lock of the caller that makes it build", () =>
+    simulate(
+      Effect.gen(function* () {
+        const servers = new Servers()
+        yield* Effect.provide(Effect.void, servers.partitions(3).layer)
+        const inShared = Effect.provideContext(yield* Layer.build(Store.layerMemory))
+        const late = Effect.delay(inShared(counter.add(1)), "1 hour")
+        const hasFailed = yield* Deferred.make<void>()
+        // After a failure in the background, the next call builds the Layer.
+        const build = (index: number): Effect.Effect<unknown, string, Scope.Scope> =>
+          index === 1 && Deferred.doneUnsafe(hasFailed, Effect.void) ? Effect.fail("broken") : Effect.forkScoped(late)
+        class Shards extends Partitions.Service<Shards>()("Shards", {
+          ...optionsOn(servers),
+          layer: (index) => Layer.effectDiscard(build(index))
+        }) {}
+        servers.down.add("1")
+        const shards = yield* Layer.build(Shards.layer)
+        servers.down.clear()
+        yield* Effect.andThen(Deferred.await(hasFailed), Effect.sleep("1 second"))
+        const call = Effect.provide(Effect.provide(Effect.never, Shards.at(1)), shards)
+        yield* Effect.timeoutOption(inShared(Lock.write("/a").withLock(call)), "1 minute")
+        yield* Effect.sleep("2 hours")
+        expect(yield* inShared(counter.get)).toBe(3)
       })
     ))
 
