@@ -90,7 +90,7 @@ const test = (name: string, body: () => Effect.gen.Return<void, unknown, Scope.S
 
 const errorOf = (work: Effect.Effect<unknown, unknown, Scope.Scope>) => Effect.map(Effect.exit(work), String)
 const inAsyncCode = (work: Work): Work =>
-  Effect.tryPromise({ try: async () => Effect.runPromise(await Promise.resolve(work)), catch: (error) => error })
+  Effect.tryPromise({ try: async () => Effect.runPromise(await Promise.resolve(work)), catch: String })
 const refusal = /lock on \/bonus.*was lost.*nothing was written.*Lock.unfenced/
 
 describe.each(wayNames.flatMap((holder) => wayNames.map((writer) => [holder, writer] as const)))(

@@ -162,7 +162,9 @@ describe("items of a caller that was interrupted before its result arrived", () 
       const { engine } = yield* Store
       yield* items.set("a", 1)
       yield* Operation.make(Store, "lock", (tx) => tx.add(actionKey, 1))
-      const lock = { engine, actionKey, isReleased: () => false, markLost: () => {} }
+      const no = () => false
+      const state = { isReleased: no, wasLost: no, mayBeLost: no, confirm: Effect.succeed(true), markLost: () => {} }
+      const lock = { engine, actionKey, location: "", subject: "lock", ...state }
       const taker = yield* Effect.forkChild(Effect.provideService(items.takeFirst(), Fences, [lock]))
       afterCommit = Effect.sync(() => {
         afterCommit = Effect.void

@@ -45,6 +45,6 @@ export const checkInto = Effect.fnUntraced(function* (engine: WorkflowEngine["Se
     Effect.exit
   )
   if (String(seen) !== "false,true" || Exit.isSuccess(exit))
-    yield* Effect.die(unknownEffect("control the result of DurableDeferred.into"))
+    return yield* Effect.die(unknownEffect("control the result of DurableDeferred.into"))
   checked.add(DurableDeferred.into)
 })

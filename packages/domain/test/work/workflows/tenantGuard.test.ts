@@ -103,7 +103,7 @@ it("a tenant's engine accepts a second opening of its store, and refuses that of
   const { layer, Orgs } = withDirectory(workflows())
   return run([layer], function* () {
     const onStore = (name: string) =>
-      invoice("Ada").pipe(Effect.provide(Orgs.store(name)), Effect.provide(Orgs.get("0")))
+      Effect.provide(invoice("Ada"), Layer.provideMerge(Orgs.store(name), Orgs.get("0")))
     assert.strictEqual(yield* onStore("0"), "Ada")
     assert.isTrue(Exit.hasDies(yield* Effect.exit(onStore("1"))))
   })
