@@ -32,7 +32,7 @@ export const subjectOf = (what: string, nodes: ReadonlyArray<Key> = []): string 
 export const lost = (what: string, nodes: ReadonlyArray<Key> = []): Lock.LockError =>
   new Lock.LockError({
     reason: new Lock.LockLost({
-      message: `The ${subjectOf(what, nodes)} was lost, because its session ended: its lease ran out, its user lost a permission, or the store has moved or may have lost commits. Its work has committed nothing in the lock's store since then. Take it again`
+      message: `The ${subjectOf(what, nodes)} was lost, because its session ended: its lease ran out, an operator freed it, its user lost a permission, or the store has moved or may have lost commits. Its work has committed nothing in the lock's store since then. Take it again`
     })
   })
 

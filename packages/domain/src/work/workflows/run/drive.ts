@@ -58,7 +58,7 @@ const otherPathHint =
 /** The error of a run that holds back a wait. It leaves the job to workers with other code. */
 const mayBeRenamed = (run: WorkflowRun, wait: Wait): Error =>
   new UnreadableWork(
-    `${run.label} has stalled, because ${describe(wait.label)} is new, and this code has not reached ${listOf(run.renames.oldNamesOf(wait))}. A rename would repeat that. Nothing was repeated or undone. Roll back, or mark the change with WeftWorkflow.patched, added or removed${wait.coroutine.step === undefined ? "" : otherPathHint}`
+    `${run.label} has stalled, because ${describe(wait.label)} is new to it, and this code has not reached ${listOf(run.renames.oldNamesOf(wait))}. Nothing was repeated or undone. Roll back, or mark the change. For a rename, use only WeftWorkflow.patched, with the old step in the other branch: the other markers would run it again. For a removal, call WeftWorkflow.removed where the step was. For an insertion, use patched or added${wait.coroutine.step === undefined ? "" : otherPathHint}`
   )
 
 /**

@@ -3,6 +3,7 @@
  * of an index that gives an entry's index keys.
  */
 import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
 import type { StoreError } from "../../../../backend/StoreError.ts"
 import { type Generation, labelOf } from "../../../../core/commits/Generations.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
@@ -75,6 +76,32 @@ const stateOfIndex = Effect.fnUntraced(function* (map: Indexes, declared: Declar
   })
 })
 
+/** The entries that a check tries for encrypted parts. It takes several, because such a part may be optional. */
+const sampleSize = 100
+
+/**
+ * Reports a built index that has an encrypted part in clear. It has no violations, but it refuses each write, so the
+ * release must not start.
+ */
+const problemsOfSecrets = (map: Indexes, indexes: ReadonlyArray<Index>) =>
+  Effect.map(
+    Effect.forEach(
+      indexes.filter(({ hasTransformedKeys }) => hasTransformedKeys),
+      (index) =>
+        inSmallSteps(sampleSize, (limit) =>
+          map.operation((tx): ReadonlyArray<IndexProblem> => {
+            for (const { key, value } of tx.peek({ ...rangeWithin(map.base.items), limit })) {
+              const cells = index.cellsOf(tx, key, value)
+              const stored = Result.isSuccess(cells) ? index.ifStorable(tx, key, value, cells) : undefined
+              if (stored?._tag === "Failure") return [{ kind: "violated", message: stored.failure.reason.message }]
+            }
+            return []
+          })
+        )
+    ),
+    (all) => all.flat()
+  )
+
 const unbuiltProblem = ({ label }: Index, size: number): IndexProblem => ({
   kind: "unbuilt",
   message: `The ${label} is new or has changed, or follows a migration. Requests that need it wait until ${size} entries are indexed. Start this release with Migrations.layerCheck, which waits for that instead`
@@ -134,7 +161,8 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
   const incomplete = indexesWhere(({ isComplete }) => !isComplete)
   const dryRun = yield* dryBuild(map, incomplete, verification)
   const size = yield* map.operation((tx) => tx.counter(base.sizeKey))
-  const problems: Array<IndexProblem> = []
+  const complete = indexesWhere(({ isComplete }) => isComplete)
+  const problems = yield* problemsOfSecrets(map, complete)
   for (const { index, isReady, hasServed } of all) {
     if (!isReady && size > 0) problems.push(unbuiltProblem(index, size))
     const [missing] = differences.get(index) ?? []
@@ -158,12 +186,12 @@ export const findProblems = Effect.fnUntraced(function* <E, R>(
  * no pass over the entries.
  */
 export const recordedProblems = Effect.fnUntraced(function* (map: Indexes) {
-  const doubted = yield* map.operation((tx) =>
-    map.declared
-      .flatMap(({ definition }) => map.usedIn(tx, definition.name) ?? [])
-      .filter((index) => index.mismatch !== undefined || !hasServedIn(map, tx, index))
-  )
-  const problems: Array<IndexProblem> = []
+  const { doubted, served } = yield* map.operation((tx) => {
+    const used = map.declared.flatMap(({ definition }) => map.usedIn(tx, definition.name) ?? [])
+    const served = used.filter((index) => index.mismatch === undefined && hasServedIn(map, tx, index))
+    return { served, doubted: used.filter((index) => !served.includes(index)) }
+  })
+  const problems = yield* problemsOfSecrets(map, served)
   for (const index of doubted) {
     if (index.mismatch !== undefined) problems.push({ kind: "changed", message: index.mismatch.reason.message })
     else

@@ -51,7 +51,7 @@ import { decodeOnce } from "./decodeOnce.ts"
 import type { EntryCells, IndexedEntry } from "./IndexedEntry.ts"
 import { IndexKeys } from "./IndexKeys.ts"
 import { rangeWithin } from "./IndexRegistry.ts"
-import { cannotIndex, indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
+import { cannotIndex, cannotIndexSecret, indexKeyTooLong, tooLongTogether, whyNoKeys } from "./keyErrors.ts"
 import { unlessPending } from "./todoCells.ts"
 import type { Keyed } from "../MapTypes.ts"
 import { schemaContextOf } from "../../../../stm/engine/Engine.ts"
@@ -292,9 +292,7 @@ export class IndexCells<K, V> {
   ): typeof found {
     if (!this.hasTransformedKeys || value === undefined || Result.isFailure(found)) return found
     const entry = Result.getOrThrow(this.decodeEntry(tx, cellKey, value))
-    return this.revealsSecret(tx, ...entry)
-      ? Result.fail(cannotIndex(cellKey, wouldStoreInClear(this.label).reason.message))
-      : found
+    return this.revealsSecret(tx, ...entry) ? Result.fail(cannotIndexSecret(cellKey, this.label)) : found
   }
 
   /** Returns the length of the key under which a cell of an entry is stored. */

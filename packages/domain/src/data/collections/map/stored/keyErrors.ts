@@ -3,6 +3,7 @@ import { limitExceeded, undecodable } from "../../../../backend/errors.ts"
 import type { StoreError } from "../../../../backend/StoreError.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
 import { atKey, formatEntry } from "../../../../core/keys/KeyDecode.ts"
+import { wouldStoreInClear } from "../../../schema/keys/encryptedParts.ts"
 import type { Keyed } from "../MapTypes.ts"
 
 /**
@@ -32,3 +33,7 @@ export const cannotIndex = (cellKey: Key, why: string): StoreError =>
     `The entry is unchanged, but ${why}. Change or remove the entry, or correct the index and raise its \`version\``,
     atKey(cellKey)
   )
+
+/** The error for a stored entry whose index cells would have an encrypted part. No change of the entry cures that. */
+export const cannotIndexSecret = (cellKey: Key, label: string): StoreError =>
+  undecodable(wouldStoreInClear(label).reason.message, atKey(cellKey))
