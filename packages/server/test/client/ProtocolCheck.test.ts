@@ -1,6 +1,9 @@
 /** On a transport without Weft's handshake, a client sends no call to a server that is older than itself. */
+import { createServer } from "node:http"
+import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
 import { Effect, Layer, References, Schedule, Schema, type Scope, Stream } from "effect"
-import { type Rpc, type RpcGroup, RpcMiddleware, RpcServer } from "effect/rpc"
+import { FetchHttpClient, HttpRouter, HttpServer } from "effect/http"
+import { type Rpc, RpcClient, type RpcGroup, RpcMiddleware, RpcSerialization, RpcServer } from "effect/rpc"
 import { expect, it } from "vitest"
 import { DList, Store } from "@weft/domain"
 import * as Collections from "../../src/Collections.ts"
@@ -57,6 +60,40 @@ it("each new connection is checked", () =>
     )
     expect(yield* api.notes.values()).toEqual([1, 3])
   }))
+
+it.each([undefined, { window: 1 }])(
+  "over HTTP, the server is checked again after a request has failed: batch %j",
+  (batch) =>
+    run(function* () {
+      const routeOf = (path: `/${string}`, rpcs: typeof group) =>
+        Layer.fresh(RpcServer.layerHttp({ group: rpcs, path, protocol: "http" }))
+      const routes = Layer.merge(routeOf("/current", group), routeOf("/old", group.omit(checkTag as never)))
+      const server = HttpRouter.serve(routes, { disableLogger: true }).pipe(
+        Layer.provide([Collections.layerHandlers(api), RpcSerialization.layerNdjson]),
+        Layer.provideMerge(NodeHttpServer.layer(createServer, { host: "127.0.0.1", port: 0 }))
+      )
+      const { address } = yield* Effect.provide(HttpServer.HttpServer, yield* Layer.build(server))
+      // The server is replaced after the first call, and one request finds none.
+      let paths = ["current"]
+      const send: typeof fetch = (_, request) => {
+        const path = paths.length > 1 ? paths.shift() : paths[0]
+        return path === "down" ? Promise.reject(new Error("refused")) : fetch(`http://${address}/${path}`, request)
+      }
+      const client = Collections.layerRemote(api).pipe(
+        Layer.provide(RpcClient.layerProtocolHttp({ url: `http://${address}`, batch })),
+        Layer.provide([FetchHttpClient.layer, RpcSerialization.layerNdjson])
+      )
+      yield* Effect.gen(function* () {
+        yield* notes.append(1)
+        paths = ["down", "old"]
+        expect(yield* Effect.flip(notes.values())).toMatchObject(refusal)
+        expect(yield* Effect.flip(notes.append(2))).toMatchObject(refusal)
+        paths = ["current"]
+        yield* notes.append(3)
+      }).pipe(Effect.provide(client), Effect.provideService(FetchHttpClient.Fetch, send))
+      expect(yield* api.notes.values()).toEqual([1, 3])
+    })
+)
 
 it("calls share one check and keep their order, also if a middleware of the application refuses the check", () =>
   run(function* () {

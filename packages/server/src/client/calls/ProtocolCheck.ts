@@ -15,7 +15,7 @@ export class ProtocolCheck {
   private readonly fork: (effect: Effect.Effect<unknown>) => unknown
   /** The request in flight, which all waiting calls share. */
   private pending: Deferred.Deferred<void, unknown> | undefined
-  /** Must be reset when the connection is lost, because the next one may reach another server. */
+  /** Must be reset when the transport fails, because the next request may reach another server. */
   hasPassed = false
 
   /** `ask` sends one request, without retries. */
