@@ -5,6 +5,7 @@ import { join } from "node:path"
 import { promisify } from "node:util"
 import { expect, it } from "vitest"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
+import { weft } from "./AppProcess.ts"
 import { current, latest, type Release, under, withoutHistory } from "./Release.ts"
 import { siteOf } from "./scenarios.ts"
 
@@ -43,5 +44,14 @@ describeUnless(withoutHistory(), "jobs of two releases", () => {
     for (const zone of ["UTC", "Asia/Tokyo", "America/Los_Angeles"])
       expect(await run(current, repeat, zone)).toBe(first)
     expect(await run(latest, repeat, "Asia/Tokyo")).toBe(first)
+  })
+
+  it("the latest release imports a Cron without a zone, which keeps its time", async (test) => {
+    const { folder, prefix } = siteOf(test)
+    const [main, copy, file] = [`${prefix}main`, `${prefix}copy`, join(folder, "export")]
+    const first = await run(current, ["repeat", main], "Asia/Tokyo")
+    await weft(current, ["export", "bills", "--output", file], { WEFT_STORE: main })
+    await weft(latest, ["import", file], { WEFT_STORE: copy })
+    expect(await run(current, ["repeat", copy], "UTC")).toBe(first)
   })
 })

@@ -21,7 +21,7 @@ import { StoredFailure } from "../../work/jobs/stored/outputs/FailureLog.ts"
 import { Output } from "../../work/jobs/stored/outputs/outputCodec.ts"
 import { Death, OnDeadQueue } from "../../work/jobs/stored/states/OnDeadQueue.ts"
 import { childKey, StoredChild } from "../../work/jobs/stored/states/flows.ts"
-import { StoredSchedule, StoredSet } from "../../work/jobs/stored/times/StoredSchedule.ts"
+import { StoredSchedule, StoredSet, withoutImpliedZone } from "../../work/jobs/stored/times/StoredSchedule.ts"
 import { Controls } from "../../work/jobs/types/ControlTypes.ts"
 import { JobRef, StoredGroup } from "../../work/jobs/types/JobSchemas.ts"
 import { KeyOf } from "../../data/schema/keys/Key.ts"
@@ -228,7 +228,9 @@ const lineOfCell = (
   }
   const { id, metadata, value } = cells.jobAt({ key, value: stored })
   const { state, ...rest } = metadata.state === "active" ? withoutCurrentRun(metadata) : metadata
-  return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(rest) }
+  // The format has no field for an implied zone. The importing store finds it by the next time (`withZoneAt`).
+  const schedule = rest.schedule && withoutImpliedZone(rest.schedule)
+  return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined({ ...rest, schedule }) }
 }
 
 /** Returns the function that finds the cell of a line. */
