@@ -27,6 +27,7 @@ import { InWorkflow } from "../../../stm/context/inWorkflow.ts"
 import { type Entry, isFailure, isTimer, isWork, labelOf, type Path, prefixes, type Ref } from "../stored/entries.ts"
 import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
+import { keepingDefaults } from "../stored/keptDefaults.ts"
 import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
 import { isUnfinished, progressOf, unknownStep } from "../stored/progress.ts"
 import { describe } from "../stored/timeline.ts"
@@ -440,7 +441,7 @@ export class WorkflowRun implements RunState {
    * defect of the workflow, and Effect would run the compensations.
    */
   decode(label: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
-    return Effect.catch(decodeExit(schemas, value), (error) =>
+    return Effect.catch(decodeExit(schemas, value, keepingDefaults(this, label)), (error) =>
       this.abandon(Cause.fail(this.unreadable(describe(label), error)))
     )
   }

@@ -20,6 +20,7 @@ import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { messageOf } from "../../../data/leases/describeCause.ts"
 import { type AnyExit, type Finalizer, finalizersOf, takeFinalizers } from "../../../stm/interop/compensations.ts"
 import { labelOf, type Repair } from "../stored/entries.ts"
+import { keepingDefaults } from "../stored/keptDefaults.ts"
 import { decodeExit, encodeExit } from "../stored/outcomes.ts"
 import { isUnfinished } from "../stored/progress.ts"
 import type { Question } from "../stored/reopen.ts"
@@ -131,10 +132,10 @@ const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit
   const { instance, journal } = run
   const { annotations } = instance.workflow
   const compensating = journal.get("compensating")
-  if (compensating !== undefined)
-    return yield* Effect.mapError(decodeExit(instance.workflow, compensating.value), (it) =>
-      run.unreadable("its function", it)
-    )
+  if (compensating !== undefined) {
+    const stored = decodeExit(instance.workflow, compensating.value, keepingDefaults(run, labelOf("compensating", "")))
+    return yield* Effect.mapError(stored, (it) => run.unreadable("its function", it))
+  }
   if (journal.has("interrupt", "unsafe")) return Exit.interrupt()
   if (Exit.isSuccess(exit)) return progressedAfterInterrupt(run) ? Exit.interrupt() : exit
   const halted = haltedBy(run, exit.cause, false)

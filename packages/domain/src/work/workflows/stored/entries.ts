@@ -166,7 +166,8 @@ export interface Values {
   readonly detached: Ref
   /**
    * The response to a signal, an interrupt or a resume that the function has sent outside a step (`commands.ts`), or a
-   * result of `DurableDeferred.into` that its signal does not have (`into.ts`).
+   * result of `DurableDeferred.into` that its signal does not have (`into.ts`). Or the defaults with which runs read
+   * another entry (`keptDefaults.ts`).
    */
   readonly sent: Schema.Json
   /** The state of a compensation. The entry's name is the label of the work that it undoes. */

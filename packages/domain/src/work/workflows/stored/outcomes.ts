@@ -18,6 +18,7 @@ import { despiteErrors } from "../../../stm/context/outageRetries.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import type { Outcome, StoredReason } from "./entries.ts"
 import { memberDecoder, membersOf } from "./unionMembers.ts"
+import { reportingDefaults } from "./usedDefaults.ts"
 import { frameOf, framesOf, withFrames } from "../../../stm/interop/stackFrames.ts"
 import { readableEncoder } from "../../../data/schema/codec/readBack.ts"
 
@@ -27,12 +28,27 @@ export interface Schemas {
   readonly errorSchema: Schema.Constraint
 }
 
-interface Codec {
+export interface Codec {
   readonly encode: (value: unknown) => Effect.Effect<Schema.Json, Schema.SchemaError>
   readonly decode: (json: unknown, members?: Outcome["members"]) => Effect.Effect<any, Schema.SchemaError>
+  /** Like `encode` and `decode`, without their checks, for a value that has passed those of `decode`. */
+  readonly encodeAgain: Codec["encode"]
+  readonly decodeAnyMember: (json: unknown) => Effect.Effect<unknown, Schema.SchemaError>
+  /** If so, the decoders report them (`usedDefaults.ts`). */
+  readonly mayUseDefaults: boolean
   /** What an outcome stores beside a value of this Schema. */
   readonly label: Pick<Outcome, "members">
 }
+
+/** Decodes a stored value. `position` tells the errors of one outcome apart. */
+export type Read = (
+  codec: Codec,
+  json: Schema.Json,
+  members: Outcome["members"],
+  position?: number
+) => Effect.Effect<any, Schema.SchemaError>
+
+const readPlainly: Read = (codec, json, members) => codec.decode(json, members)
 
 const codecs = new WeakMap<Schema.Constraint, Codec>()
 
@@ -43,11 +59,16 @@ export const jsonCodec = (schema: Schema.Constraint): Codec => {
     const given = schema as Schema.Codec<unknown, unknown>
     // Most steps and all sleeps have no result. `JsonCodec.of` stores that as a plain `null`.
     const json = given.ast._tag === "Void" ? JsonCodec.of(given) : JsonCodec.stored(given)
-    const [encode, decode] = [readableEncoder(given, json), memberDecoder(given.ast, json)]
+    const ast = reportingDefaults(given.ast)
+    const reporting = ast === given.ast ? json : JsonCodec.stored(Schema.make<typeof given>(ast))
+    const [encode, decode] = [readableEncoder(given, json), memberDecoder(given.ast, reporting)]
     const members = membersOf(given.ast)
     codec = {
       encode: (it) => onRealTimers(encode(it)),
       decode: (it, stored) => onRealTimers(decode(it, stored)),
+      encodeAgain: (it) => onRealTimers(Schema.encodeUnknownEffect(json)(it)),
+      decodeAnyMember: (it) => onRealTimers(Schema.decodeUnknownEffect(reporting)(it)),
+      mayUseDefaults: ast !== given.ast,
       label: members.length > 0 ? { members } : {}
     }
     codecs.set(schema, codec)
@@ -112,28 +133,30 @@ export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>):
  */
 const storedErrors = sharedByCopies("storedErrors", () => new WeakSet<object>())
 
-const decodeError = (codec: Codec, json: unknown, members?: Outcome["members"]) =>
-  Effect.tap(codec.decode(json, members), (error) =>
-    Effect.sync(() => Predicate.isObject(error) && storedErrors.add(error))
-  )
+const decodeError = (decode: Effect.Effect<unknown, Schema.SchemaError>) =>
+  Effect.tap(decode, (error) => Effect.sync(() => Predicate.isObject(error) && storedErrors.add(error)))
 
 export const decodeExit = (
   schemas: Schemas,
-  json: Schema.Json
+  json: Schema.Json,
+  read: Read = readPlainly
 ): Effect.Effect<Exit.Exit<any, any>, Schema.SchemaError> => {
   // The cast is right, because only `encodeExit` makes what is stored as an outcome.
   const outcome = json as Outcome
   if ("value" in outcome)
-    return Effect.map(jsonCodec(schemas.successSchema).decode(outcome.value, outcome.members), Exit.succeed)
-  const reasons = Effect.forEach(outcome.cause, (reason): Effect.Effect<Cause.Reason<unknown>, Schema.SchemaError> => {
-    if ("error" in reason)
-      return Effect.map(
-        decodeError(jsonCodec(schemas.errorSchema), reason.error, outcome.members),
-        Cause.makeFailReason
-      )
-    if ("defect" in reason) return Effect.map(decodeError(defects, reason.defect), Cause.makeDieReason)
-    return Effect.succeed(Cause.makeInterruptReason())
-  })
+    return Effect.map(read(jsonCodec(schemas.successSchema), outcome.value, outcome.members), Exit.succeed)
+  const reasons = Effect.forEach(
+    outcome.cause,
+    (reason, i): Effect.Effect<Cause.Reason<unknown>, Schema.SchemaError> => {
+      if ("error" in reason)
+        return Effect.map(
+          decodeError(read(jsonCodec(schemas.errorSchema), reason.error!, outcome.members, i)),
+          Cause.makeFailReason
+        )
+      if ("defect" in reason) return Effect.map(decodeError(defects.decode(reason.defect)), Cause.makeDieReason)
+      return Effect.succeed(Cause.makeInterruptReason())
+    }
+  )
   return Effect.zipWith(reasons, CurrentStackFrame, (all, reader) =>
     Exit.failCause(Cause.fromReasons(all.map((reason, index) => restoreFrames(reason, outcome.cause[index]!, reader))))
   )
