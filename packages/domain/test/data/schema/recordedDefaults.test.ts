@@ -257,3 +257,22 @@ it.each<[string, Value, unknown, unknown]>([
     })
   )
 )
+
+it("a job's checkpoint keeps its default", () =>
+  run(
+    Effect.gen(function* () {
+      const jobs = (checkpoint: Value) => DJobs.make("c", { value: name, checkpoint })
+      // Only a handler sees a checkpoint. It fails with it, so that the job keeps it.
+      const read = (plan: string) =>
+        Effect.andThen(
+          jobs(withPlan(plan)).retry("a"),
+          Effect.flip(jobs(withPlan(plan)).process((_, job) => Effect.flip(some(job.checkpoint))))
+        )
+      yield* jobs(V1).add("", { id: "a" })
+      yield* Effect.flip(jobs(V1).process((_, job) => Effect.andThen(job.saveCheckpoint(ada), Effect.fail("later"))))
+      expect(yield* read("free")).toEqual({ ...ada, plan: "free" })
+      yield* expectRefusal(read("pro"))
+      yield* Migrations.migrate(jobs(withPlan("free")))
+      expect(yield* read("pro")).toEqual({ ...ada, plan: "free" })
+    })
+  ))

@@ -1,6 +1,6 @@
 /** Release 2 adds a field with a default, and release 3 changes that default. An execution of release 1 must not notice. */
 import { assert } from "@effect/vitest"
-import { Context, Effect, Exit, Layer, Option, Redacted, Schema, Scope } from "effect"
+import { Context, Effect, Exit, Layer, Option, Redacted, Schema, SchemaGetter, Scope } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import * as Secrets from "../../../src/core/values/Secrets.ts"
@@ -178,9 +178,12 @@ law("a rollback works if the earlier Schema refuses unknown fields", function* (
 })
 
 law("the default of another member of a union may change", function* () {
-  const schemaOf = (plan: string) => Union([Struct({ plan: defaulting(String, plan), name }), Gift])
-  const { kept, replay } = yield* started("result", schemaOf("free"), { code: "a" })
-  assert.deepStrictEqual([yield* replay(schemaOf("trial")), yield* kept], [{ code: "a" }, []])
+  const schemaOf = (plan: string, gift: Value = Gift) => Union([Struct({ plan: defaulting(String, plan), name }), gift])
+  // Only a value with an unknown field gets as far as the defaults of the first member.
+  const first = schemaOf("free", Struct({ ...Gift.fields, note: optionalKey(String) }))
+  const { kept, replay } = yield* started("result", first, { code: "a", note: "thanks" })
+  for (const plan of ["free", "trial"]) assert.deepStrictEqual(yield* replay(schemaOf(plan)), { code: "a" })
+  assert.deepStrictEqual(yield* kept, [])
 })
 
 for (const plan of ["free", "trial"])
@@ -202,6 +205,33 @@ for (const plan of ["free", "trial"])
     assert.deepStrictEqual(log, plan === "free" ? ["free", "book", "free"] : ["free", "book"])
     if (plan === "trial") assert.include((yield* app.job)!.failure, '"by.plan" differs')
   })
+
+law("a default is not put into the wrong place if a transformation moves the parts", function* () {
+  const users = (plan: string) => Schema.Array(Struct({ name, plan: defaulting(String, plan) }))
+  const reversing = (plan: string) =>
+    users(plan).pipe(
+      Schema.decodeTo(Schema.toType(users(plan)), {
+        decode: SchemaGetter.transform((all) => all.toReversed()),
+        encode: SchemaGetter.passthrough()
+      })
+    )
+  const bob = { name: "Bob", plan: "pro" }
+  const { replay } = yield* started("result", Schema.Array(Struct({ name, plan: optionalKey(String) })), [ada, bob])
+  for (let i = 0; i < 2; i++) assert.deepStrictEqual(yield* replay(reversing("free")), [bob, { ...ada, plan: "free" }])
+})
+
+law("an outcome that a resume has replaced does not get the defaults of the earlier one", function* ({ log, note }) {
+  let [schema, execute]: [Value, Effect.Effect<unknown, unknown>] = [V1, Effect.fail(ada)]
+  const load = () => Activity.make({ name: "load", success: schema, error: schema, execute })
+  const body = () => Effect.tapError(load(), (error) => inOrder(note(`${error.plan}`), signal("go")))
+  const app = yield* scenario(body, { halts: true })
+  yield* inOrder(app.work, app.start, wait3s)
+  schema = withPlan("free")
+  yield* inOrder(app.send("go"), wait3s)
+  execute = Effect.succeed({ ...ada, plan: "pro" })
+  yield* app.resume
+  assert.deepStrictEqual([log, yield* app.result], [["undefined", "free"], { ...ada, plan: "pro" }])
+})
 
 const many = Array.from({ length: 1_000 }, () => ada)
 
