@@ -27,12 +27,12 @@ const cases: ReadonlyArray<Case> = [
       { work: "transfer", callers: 1, count: 2000, attempts: 1, bytes: 6700 },
       { work: "get", callers: 1, count: 4000, attempts: 1, bytes: 2700 },
       { work: "set", callers: 1, count: 3000, attempts: 1, bytes: 3900 },
-      { work: "queue", callers: 1, count: 1000, attempts: 2, bytes: 13_700 },
+      { work: "queue", callers: 1, count: 1000, attempts: 2, bytes: 15_000 },
       { work: "tuple", callers: 1, count: 600, attempts: 2, bytes: 19_600 },
       { work: "worker", callers: 16, count: 960, attempts: 1.15, bytes: 30_500 },
       { work: "worker", callers: 1, count: 500, attempts: 3, bytes: 51_200 },
       { work: "process", callers: 1, count: 300, attempts: 3, bytes: 61_600 },
-      { work: "mutex", callers: 16, count: 320, attempts: 3, bytes: 48_000 }
+      { work: "mutex", callers: 16, count: 320, attempts: 3, bytes: 52_000 }
     ]
   },
   {

@@ -49,8 +49,11 @@ export const fencesIn = Context.get(Fences)
 /** Returns those of the current fiber's locks that were taken through one `Store`, for a transaction in it. */
 export const fencesOf = (context: Context.Context<never>, engine: Engine): ReadonlyArray<Fence> => {
   const fences = fencesIn(context)
-  return fences.length === 0 ? none : fences.filter((fence) => fence.engine === engine)
+  return fences.length === 0 ? none : ownAmong(fences, engine)
 }
+
+const ownAmong = (fences: ReadonlyArray<Fence>, engine: Engine): ReadonlyArray<Fence> =>
+  fences.filter((fence) => fence.engine === engine)
 
 /** Whether a `Store` has the data of a lock's store. A copy of that store counts until `addCopy` is called. */
 export const sharesData = ({ copies, engine: own, location }: Fence, engine: Engine): boolean =>

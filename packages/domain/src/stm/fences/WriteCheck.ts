@@ -22,14 +22,13 @@ import { addCopy, type Fence, fencesIn, sharesData, stopAfterLockLoss, stopIfLos
 /** How long to wait for a replica that lacks the lock's request. */
 const replicaLagMillis = 20
 
-const foreignFencesOf = (fiber: Fiber.Fiber<unknown, unknown>, engine: Engine): ReadonlyArray<Fence> => {
-  const fences = fencesIn(fiber.context)
-  return fences.length === 0 ? fences : fences.filter((fence) => fence.engine !== engine)
-}
+const foreignAmong = (fences: ReadonlyArray<Fence>, engine: Engine): ReadonlyArray<Fence> =>
+  fences.filter((fence) => fence.engine !== engine)
 
 /** Returns the participant for a transaction that the running fiber begins, if it needs one. */
 export const writeCheckOf = (fiber: Fiber.Fiber<unknown, unknown>, engine: Engine): Participant | undefined => {
-  const foreign = foreignFencesOf(fiber, engine)
+  const fences = fencesIn(fiber.context)
+  const foreign = fences.length === 0 ? fences : foreignAmong(fences, engine)
   const ambient = ambientFencesOf(fiber)
   const overdue = overdueCheckOf(fiber.context)
   return foreign.length + ambient.length === 0 && overdue === undefined

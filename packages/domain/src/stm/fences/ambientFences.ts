@@ -99,8 +99,9 @@ const ofScope = (fiber: AnyFiber): ReadonlyArray<AmbientFence> => {
 const isHeld = (fence: Fence): boolean => !fence.isReleased() && !fence.wasLost()
 
 /** Returns the ambient fences of the running fiber, except for the locks that are in its context. */
-export const ambientFencesOf = (fiber: AnyFiber): ReadonlyArray<Fence> => {
-  if (!mayHaveAny()) return none
+export const ambientFencesOf = (fiber: AnyFiber): ReadonlyArray<Fence> => (mayHaveAny() ? findAmbient(fiber) : none)
+
+const findAmbient = (fiber: AnyFiber): ReadonlyArray<Fence> => {
   const [explicit, lastIgnored] = [fencesIn(fiber.context), fiber.getRef(LastIgnored)]
   const found = new Set<Fence>()
   for (const { fence, isOver, number } of [...inherited().filter(isLock), ...ofScope(fiber)])

@@ -54,8 +54,11 @@ const batchOf = (fiber: AnyFiber | undefined): AnyFiber | undefined => {
 /** Returns what a transaction of this fiber must wait for before it writes, if anything. That wait dies to refuse it. */
 export const waitBeforeWrite = (fiber: AnyFiber): Effect.Effect<void> | undefined => {
   const batch = state.blocked.size === 0 ? undefined : batchOf(fiber)
-  if (batch === undefined) return undefined
-  return Effect.callback((resume) => {
+  return batch && waitForRequesters(batch)
+}
+
+const waitForRequesters = (batch: AnyFiber): Effect.Effect<void> =>
+  Effect.callback((resume) => {
     const requesters = new Set([...state.blocked.keys()].filter(waitsForRequest))
     const refuse = () =>
       resume(Effect.die(new SharedWorkInTransaction(attemptAround([...requesters][0]!)?.label, "batch")))
@@ -77,4 +80,3 @@ export const waitBeforeWrite = (fiber: AnyFiber): Effect.Effect<void> | undefine
     check()
     return Effect.sync(() => clearTimeout(timer))
   })
-}
