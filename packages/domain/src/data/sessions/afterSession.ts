@@ -13,6 +13,7 @@ import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
+import { outsideLocks } from "../../stm/run/eventually.ts"
 import { Recovery } from "../leases/Recovery.ts"
 import { runAction } from "./cleanup.ts"
 import * as sessionOps from "./sessionOps.ts"
@@ -55,9 +56,10 @@ export const isDataFailure = (cause: Cause.Cause<StoreError>): boolean =>
 /**
  * Runs the cleanup of an ended session, in bounded batches. Safe to run by several processes, any number of times. An
  * action that can't run, for example on a corrupt cell, is logged and stays for a later tick.
+ * The caller's locks don't fence it, because it may release one of them.
  */
 export const runCleanup = <Id>(store: StoreKey<Id>, sid: string): Effect.Effect<void, StoreError, Id> =>
-  Recovery.logging(sid, (recovery) => runBatches(store, sid, maxActions, recovery))
+  outsideLocks(Recovery.logging(sid, (recovery) => runBatches(store, sid, maxActions, recovery)))
 
 const runBatches = <Id>(
   store: StoreKey<Id>,
@@ -106,7 +108,7 @@ const runActionsSingly = Effect.fnUntraced(function* <Id>(store: StoreKey<Id>, s
  * is alive.
  */
 export const endWith = <Id>(store: StoreKey<Id>, key: Key): Effect.Effect<void, StoreError, Id> =>
-  Recovery.logging(Cells.sidOf(key, Cells.prefixes.cleanup), (recovery) => runOne(store, key, recovery))
+  outsideLocks(Recovery.logging(Cells.sidOf(key, Cells.prefixes.cleanup), (recovery) => runOne(store, key, recovery)))
 
 const runOne = <Id>(store: StoreKey<Id>, key: Key, recovery: Recovery): Effect.Effect<void, StoreError, Id> =>
   Effect.flatMap(
