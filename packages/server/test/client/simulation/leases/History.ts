@@ -202,8 +202,10 @@ class History implements Stage {
     const times = (this.moments.get(moment) ?? 0) + 1
     this.moments.set(moment, times)
     if (this.healing.length >= maxAimedFaults || world.sim.elapsedMillis > stormMillis) return
-    if (!prng.chance(0.6 / (times + 3))) return
-    const name = prng.pick(aimedFaults)
+    // Few exchanges take two commits, so the moment between these gets more faults.
+    const isBetween = when === "before" && label.endsWith(".collect")
+    if (!prng.chance(isBetween ? 0.6 : 0.6 / (times + 3))) return
+    const name = isBetween && prng.chance(0.5) ? "calls cut" : prng.pick(aimedFaults)
     const clients = this.clients.filter(({ host }) => network.serverOf(host) === server)
     const mortal = clients.find(({ host, isSteady }) => !isSteady && !busy.has(host.name))
     if (clients.length === 0 || (name === "client killed" && mortal === undefined)) return
