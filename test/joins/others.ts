@@ -10,8 +10,9 @@ export const others: Record<string, string> = {
     Tx.outside Tx.resolver`,
   "It changes no data, and reads what is committed. The guide lists it.": `
     DJobs.toSql DMap.storedIndexes StoreStatics.outcome View.current`,
-  "It needs a workflow engine. See manage.test.ts and patches.test.ts of the workflows.": `
-    WeftWorkflow.get WeftWorkflow.list WeftWorkflow.patched WeftWorkflow.remove WeftWorkflow.resume`,
+  "It needs a workflow engine. See manage.test.ts, patches.test.ts and renames.test.ts of the workflows.": `
+    WeftWorkflow.added WeftWorkflow.get WeftWorkflow.list WeftWorkflow.patched WeftWorkflow.remove WeftWorkflow.removed
+    WeftWorkflow.resume`,
   "The user implements it, or only Weft calls it.": `
     Owner.awaitChanges
     Connections.ask Connections.discover Endpoint.answer ExternalTransactions.awaitOpen ExternalTransactions.isInUse
@@ -39,7 +40,7 @@ export const others: Record<string, string> = {
     DList.make DMap.indexed DMap.make DPriorityQueue.make DQueue.make DRef.make DSet.make DTopic.make
     FenceVerifier.make FileBackend.layer FileBackend.make InprocBackend.byName InprocBackend.layer InprocBackend.make
     JobThreads.handler Key.StampSchema Live.client Live.clientOf LocalLock.make LocalTupleSpace.make Lock.make
-    Lock.read Lock.render Lock.request Lock.write Locks.make Locks.table Login.make Members.make
+    Lock.read Lock.render Lock.request Lock.unfenced Lock.write Locks.make Locks.table Login.make Members.make
     MemoryLogStorage.layer Migrations.migration Migrations.migrationBack Monitoring.layer Monitoring.layerTraces
     Move.Locations Tenants.Service Objects.counter Objects.dict Objects.list Objects.priorityQueue Objects.queue
     Objects.set Dashboard.routes Paging.initial Paging.loadMore Paging.page Paging.payload Paging.update Partitions.Service
