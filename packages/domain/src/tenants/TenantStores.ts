@@ -114,7 +114,7 @@ export class TenantStores<E, R, D> {
   get finishRemovals(): Effect.Effect<never, StoreError, R | D> {
     const finish = (name: string) =>
       Effect.flatMap(this.directory.entryOf(name), (entry) => (isRemoved(entry) ? this.remove(name) : Effect.void))
-    const options: SharingOptions = { grace: 0, stopsQuietly: true }
+    const options: SharingOptions = { grace: 0, prefetch: 0, stopsQuietly: true }
     return this.directory.removals.worker(finish, options)
   }
 

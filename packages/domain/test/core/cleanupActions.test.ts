@@ -45,9 +45,12 @@ describe("cleanup actions", () => {
 
   it("the cleanup action of an item with `redeliverAfter: Infinity` round-trips", () => {
     const base = new Collection({ name: "queue", kind: "DQueue" })
-    const { backoffMillis } = redeliveryOf("queue", { redeliverAfter: Number.POSITIVE_INFINITY })
-    const cells = new QueueCells(base, undefined, 10, backoffMillis)
-    const cleanup = cells.cleanupFor(base.items + stampBytes(7, 0), 1)
+    const redelivery = redeliveryOf("queue", { redeliverAfter: Number.POSITIVE_INFINITY })
+    const cells = new QueueCells(base, undefined, redelivery)
+    const cleanup = cells.cleanupFor(base.items + stampBytes(7, 0), {
+      maxDeliveries: 10,
+      backoffMillis: redelivery.backoffMillis(1)
+    })
     assert.deepStrictEqual(cleanupOf(new Value(cleanupValue(cleanup).bytes)), cleanup)
   })
 })

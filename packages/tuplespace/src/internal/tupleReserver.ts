@@ -5,6 +5,7 @@
  * at the same positions. The tickets are ordinary ones, so they keep the order among all takers, and end with their
  * session.
  */
+import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import type { TxView } from "@weft/domain/unstable"
 import type { Key } from "@weft/domain/core/keys/Key"
@@ -45,7 +46,8 @@ export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
     compiled,
     watcher
   }: { readonly cells: SpaceCells<T>; readonly compiled: Compiled; readonly watcher: SpaceWatcher<T> },
-  accept: Accept<T, A>
+  accept: Accept<T, A>,
+  isPrefetch = false
 ): Reserver<A> | undefined => {
   const templateKey = keyOfPlainTemplate(compiled)
   if (templateKey === undefined) return undefined
@@ -74,7 +76,7 @@ export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
             const isUsable = wasWaiting && found !== undefined && !isUnreadableFor(found.value, client?.schemaDigest)
             return isUsable ? [{ found, cleanupKey }] : []
           })
-          const wanted = due.slice(0, max)
+          const wanted = Arr.takeWhile(due.slice(0, max), ({ found }) => !isPrefetch || cells.mayPrefetch(tx, found))
           const kept = client?.select(wanted, ({ found }) => found.value.size) ?? wanted
           return kept.map(({ cleanupKey, found }) =>
             accept(tx, found, { session, cleanupKey, nonce: nonceOf(reserved) })

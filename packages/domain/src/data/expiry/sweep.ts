@@ -25,6 +25,7 @@ import { graceMillis } from "../../core/ReminderCells.ts"
 import { shared } from "../../core/SystemKeys.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { sweepJobs } from "../../work/jobs/stored/states/retention.ts"
+import { redeliveryOf } from "../leases/redelivery.ts"
 import { KeyOf } from "../schema/keys/Key.ts"
 import { isBeingDropped } from "../schema/registry/importMark.ts"
 import { type Description, readStored } from "../schema/registry/SchemaCells.ts"
@@ -111,7 +112,7 @@ const nextInFlight = (tx: TxView, start: Key, limit: number): number => {
 
 const sweepQueue: Sweep = (tx, base, limit) => {
   // The sweep doesn't know the queue's options. Removing expired items needs no capacity, deliveries or backoff.
-  const cells = new QueueCells(base, undefined, 1, () => 0)
+  const cells = new QueueCells(base, undefined, redeliveryOf("a queue", {}))
   const { keys, next } = cells.findExpired(tx, limit)
   cells.evict(tx, keys)
   return Math.min(next, nextInFlight(tx, cells.inFlight, limit))

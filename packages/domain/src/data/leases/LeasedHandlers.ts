@@ -12,6 +12,7 @@ import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import { identity } from "effect/Function"
 import { hasCode, isNoSuchTenant } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { monotonicMillis } from "../../backend/time/StoreClock.ts"
@@ -46,7 +47,8 @@ import {
 } from "./leasedRuns.ts"
 import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
 import { trackedEnd } from "./LocalWork.ts"
-import type { Reserver } from "./reservations.ts"
+import type { Prefetcher } from "./prefetchingSlots.ts"
+import { canGiveBackIn, type Reserver } from "./reservations.ts"
 import type { Unreadable } from "./schemaDigests.ts"
 import { runStoreWorker } from "./runStoreWorker.ts"
 import { type BatchSteps, SlotBatches } from "./SlotBatches.ts"
@@ -66,6 +68,8 @@ export interface LeasedItem {
    * at the end of the handler or scope. It returns `false` if the lease was lost.
    */
   lateRemoval?: Effect.Effect<boolean, StoreError, any>
+  /** As in `Prefetchable`. */
+  mayPrefetch?: boolean | undefined
 }
 
 /**
@@ -324,12 +328,14 @@ export class LeasedHandlers<H extends LeasedItem> {
     worker: Omit<ItemWorker<H>, "describe">
   ): Effect.Effect<never, StoreError, any> {
     const { batch, describe, end, take } = leasing
-    const leasesOf = (batches: SlotBatches<H>): SlotLeases<H, unknown> => ({
+    const leasesOf = (batches: SlotBatches<H>, { engine }: StoreShape): SlotLeases<H, unknown> => ({
+      prefetcherOf: canGiveBackIn(engine) ? () => this.prefetcherOf(batches, engine) : undefined,
       take: (restore, previous) =>
         Effect.flatMap(
           Effect.suspend(() => batches.take(restore, previous)),
           (next) => {
-            const alone = this.take(take, restore)
+            // This take may have waited, so its item is no sign of a backlog.
+            const alone = Effect.map(this.take(take, restore), (held) => ((held.mayPrefetch = false), held))
             if (next === undefined) return alone
             if (!isHeld(next)) return Effect.andThen(this.handleMissing(next), alone)
             if (!next.session.isLost()) return Effect.succeed(next)
@@ -349,9 +355,26 @@ export class LeasedHandlers<H extends LeasedItem> {
         })
     })
     const run = this.counted(handler, leasing)
-    return Effect.suspend(() =>
-      runStoreWorker(this.provider, leasesOf(new SlotBatches(this.provider.base, batch)), run, { ...worker, describe })
+    const { base } = this.provider
+    return Effect.flatMap(base.store, (store) =>
+      runStoreWorker(this.provider, leasesOf(new SlotBatches(base, batch), store), run, { ...worker, describe })
     )
+  }
+
+  private prefetcherOf(batches: SlotBatches<H>, engine: StoreShape["engine"]): Prefetcher<H> {
+    const { name, store } = this.provider.base
+    return {
+      owner: engine,
+      name,
+      grace: engine.grace,
+      take: (count) =>
+        Effect.flatMap(batches.prefetch(engine, count), (taken) => {
+          const unreadable = taken.find((each): each is Unreadable => each !== undefined && !isHeld(each))
+          const items = taken.filter((each) => each !== undefined && isHeld(each))
+          return Effect.as(unreadable ? Effect.ignore(this.handleMissing(unreadable)) : Effect.void, items)
+        }),
+      giveBack: (items) => Effect.ignore(releaseAndConfirm(store, batches.cancel(items), identity))
+    }
   }
 
   /** Implements `process`. */

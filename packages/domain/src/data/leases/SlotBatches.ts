@@ -1,7 +1,8 @@
 /**
  * Lets the slots of a local worker acknowledge their items and take the next ones in one transaction. That transaction
  * never waits for an item. While other processes compete, it reserves the items (`reservations.ts`). Whatever it leaves
- * undone, each slot does by its usual end and take, which know how to wait and to report errors.
+ * undone, each slot does by its usual end and take, which know how to wait and to report errors. If the worker
+ * prefetches (`prefetchingSlots.ts`), the transaction takes for no slot in particular.
  */
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
@@ -42,7 +43,8 @@ export interface BatchSteps<H> {
   readonly keysOf: (held: H) => ReadonlyArray<Key>
   /** Returns `false` if the lease was lost, or the item was removed. */
   readonly acknowledge: (tx: TxView, held: H) => boolean
-  readonly prepare: StoreEffect<BatchTake<H>>
+  /** A take that prefetches ends before the first item that it must not get, and leaves the last one. */
+  readonly prepare: (isPrefetch: boolean) => StoreEffect<BatchTake<H>>
   /** As `ItemProvider.cancel`. */
   readonly cancel: (tx: TxView, held: H) => void
 }
@@ -66,6 +68,8 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
   private readonly steps: BatchSteps<H>
   /** The slots of the next batch, by the items that they have handled. */
   private readonly ready = new Map<H, Slot<H>>()
+  /** One taker for each item that the worker wants to prefetch. */
+  private prefetchers: Array<Taker<H>> = []
   private isRunning = false
   private unbatched = 0
 
@@ -105,6 +109,16 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
     )
   }
 
+  /** Takes up to `count` items in the next batch in which no slot takes. */
+  prefetch(engine: Engine, count: number): Effect.Effect<ReadonlyArray<H | Unreadable | undefined>> {
+    return Effect.withFiber((fiber) => {
+      const takers = Array.from({ length: count }, (): Taker<H> => Deferred.makeUnsafe())
+      this.prefetchers = [...takers]
+      if (!this.isRunning) this.start(engine, fiber)
+      return Effect.andThen(Deferred.await(takers.at(-1)!), Effect.forEach(takers, Deferred.await))
+    })
+  }
+
   cancel(taken: ReadonlyArray<H | Unreadable | undefined>): StoreEffect<void> {
     return this.base.operation("process.cancel", (tx) => {
       for (const held of taken) if (held !== undefined && "session" in held) this.steps.cancel(tx, held)
@@ -115,31 +129,40 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
   private start(engine: Engine, { context }: Fiber.Fiber<unknown, unknown>): void {
     this.isRunning = true
     let slots: ReadonlyArray<readonly [H, Slot<H>]> = []
+    let prefetchers: Array<Taker<H>> = []
     const batch = Effect.flatMap(Effect.yieldNow, () => {
       slots = [...this.ready]
       this.ready.clear()
-      return this.unbatched > 0 ? Effect.void : this.commit(engine, slots)
+      prefetchers = slots.some(([, { next }]) => next !== undefined) ? [] : this.prefetchers.splice(0)
+      return this.unbatched > 0 ? Effect.void : this.commit(engine, slots, prefetchers)
     })
     const release = () => {
       for (const [, { ended, next }] of slots) {
         Deferred.doneUnsafe(ended, Effect.undefined)
         if (next !== undefined) Deferred.doneUnsafe(next, Effect.undefined)
       }
+      for (const taker of prefetchers) Deferred.doneUnsafe(taker, Effect.undefined)
     }
-    const all = Effect.whileLoop({ while: () => this.ready.size > 0, body: () => batch, step: release })
+    const isDue = () => this.ready.size + this.prefetchers.length > 0
+    const all = Effect.whileLoop({ while: isDue, body: () => batch, step: release })
     // The cast is right, because a worker has the services of its collection.
     engine.forkWith(context, all as Effect.Effect<void>).addObserver(() => {
       slots = [...slots, ...this.ready]
+      prefetchers = [...prefetchers, ...this.prefetchers.splice(0)]
       this.ready.clear()
       this.isRunning = false
       release()
     })
   }
 
-  private commit(engine: Engine, slots: ReadonlyArray<readonly [H, Slot<H>]>): Effect.Effect<void, never, any> {
+  private commit(
+    engine: Engine,
+    slots: ReadonlyArray<readonly [H, Slot<H>]>,
+    prefetchers: Array<Taker<H>>
+  ): Effect.Effect<void, never, any> {
     const { base, steps } = this
     const ends = slots.filter(([held]) => held.state !== "done")
-    const takers = slots.flatMap(([, { next }]) => next ?? [])
+    const takers = [...prefetchers, ...slots.flatMap(([, { next }]) => next ?? [])]
     const commit = (session: Sessions.Session, { poll, reserver }: BatchTake<H>) => {
       const reservation = { session, name: session.uniqueName(), count: takers.length }
       let isShort = false
@@ -163,6 +186,7 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
           if (typeof taken !== "function") return deliver(taken, takers)
           // The next batch need not wait for the collect, which tells these takers itself.
           for (const [, slot] of slots) slot.next = undefined
+          prefetchers.length = 0
           return this.collect(engine, reserver!, taken(), takers)
         }
         this.unbatched = unbatchedItems
@@ -178,7 +202,7 @@ export class SlotBatches<H extends { readonly session: Sessions.Session; readonl
         return Effect.ignore(Effect.flatMap(outcome, (was) => (was ? deliver(items, takers) : cancel)))
       })
     }
-    return Effect.matchCauseEffect(Effect.all([Sessions.current(base.store), steps.prepare]), {
+    return Effect.matchCauseEffect(Effect.all([Sessions.current(base.store), steps.prepare(prefetchers.length > 0)]), {
       onSuccess: ([session, take]) => commit(session, take),
       onFailure: () => Effect.sync(() => void (this.unbatched = unbatchedItems))
     })

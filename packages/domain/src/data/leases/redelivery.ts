@@ -43,7 +43,7 @@ export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean):
 }
 
 /** The settings that decide what follows the failure of one delivery. */
-interface FailureLimits {
+export interface FailureLimits {
   readonly maxDeliveries: number
   /** What `redeliverAfter` says for this delivery. `undefined` if the collection has the default backoffs. */
   readonly backoffMillis?: number | undefined
@@ -57,6 +57,19 @@ const doubledBackoffMillis = (deliveries: number): number => Math.min(3_600_000,
 
 /** With the default backoffs, this many deliveries take about a day. A job has as many attempts (`Backoffs.ts`). */
 const defaultMaxDeliveries = 36
+
+/** Stands in the place of the last error while an item or a tuple is in flight after a prefetch (`Prefetch.ts`). */
+const prefetchNote = "prefetched"
+
+const hasPrefetchNote = (deliveries: number, error: string | undefined): boolean =>
+  deliveries === 1 && error === prefetchNote
+
+/** Whether a value in flight was prefetched. Its handler may not have started. */
+export const isPrefetched = (value: Value): boolean =>
+  hasPrefetchNote(ValueMetadata.deliveriesOf(value), ValueMetadata.failureOf(value))
+
+/** Larger values would fill the memory of a worker that prefetches them. */
+const maxPrefetchedBytes = 4_096
 
 const crashMessage = "the process that handled it ended, or sent no heartbeat for its lease"
 
@@ -74,6 +87,8 @@ const afterCrash = (before: DeliveryHistory, { seed, suspects }: Crash, limits: 
   }
   const history = { ...before, crashes, error: crashMessage }
   if (deliveries >= limits.maxDeliveries) return { history, next: "dead" as const }
+  // Most prefetched work has not started, and keeps its order.
+  if (hasPrefetchNote(deliveries, before.error)) return { history, next: 0 }
   const isLikeJob = limits.backoffMillis === undefined || (isSuspect(crashes) && suspects > 1)
   const millis = (limits.backoffMillis ?? doubledBackoffMillis(deliveries)) * (2 * fractionOf(seed))
   return { history, next: Math.max(millis, isLikeJob ? backoffAfterCrash(crashes, seed) : 0) }
@@ -146,6 +161,8 @@ export const afterStoredDelivery = (
 /** The options of a queue or a tuple space for failed deliveries, with their defaults. */
 export interface Redelivery {
   readonly maxDeliveries: number
+  /** Whether the user has set `maxDeliveries`. Only then do crashes count towards it, as with a job's `maxAttempts`. */
+  readonly isStrict: boolean
   /** Returns the backoff in milliseconds after the given number of deliveries, or `undefined` for the default. */
   readonly backoffMillis: (deliveries: number) => number | undefined
 }
@@ -159,12 +176,39 @@ interface RedeliveryOptions {
 export const redeliveryOf = (label: string, options: RedeliveryOptions): Redelivery => {
   const { maxDeliveries = defaultMaxDeliveries, redeliverAfter } = options
   wholeOption(`maxDeliveries of ${label}`, maxDeliveries, 1)
-  if (redeliverAfter === undefined) return { maxDeliveries, backoffMillis: () => undefined }
+  const isStrict = options.maxDeliveries !== undefined
+  if (redeliverAfter === undefined) return { maxDeliveries, isStrict, backoffMillis: () => undefined }
   if (typeof redeliverAfter !== "function") millisOption(`redeliverAfter of ${label}`, redeliverAfter)
   const backoffMillis = (deliveries: number) => {
     const backoff = typeof redeliverAfter === "function" ? redeliverAfter(deliveries) : redeliverAfter
     // A cleanup action is stored as JSON, which has no infinity.
     return Math.min(millisOf("redeliverAfter", backoff), Number.MAX_VALUE)
   }
-  return { maxDeliveries, backoffMillis }
+  return { maxDeliveries, isStrict, backoffMillis }
 }
+
+/** Returns a waiting value as it is stored during its next delivery, and the settings for the end of that delivery. */
+export const beginDelivery = (
+  { backoffMillis, isStrict, maxDeliveries }: Redelivery,
+  waiting: Value,
+  isPrefetch: boolean
+): FailureLimits & { readonly value: Value; readonly deliveries: number } => {
+  const deliveries = ValueMetadata.deliveriesOf(waiting) + 1
+  return {
+    value: ValueMetadata.withDeliveries(waiting, deliveries, isPrefetch ? prefetchNote : undefined),
+    deliveries,
+    maxDeliveries: maxDeliveries + (isStrict ? 0 : ValueMetadata.crashesOf(waiting)),
+    backoffMillis: backoffMillis(deliveries)
+  }
+}
+
+/**
+ * Whether a waiting value may be prefetched. A crash counts for all that is prefetched, so that must be its first, and
+ * cost it no delivery. It must not expire while it is held. And without a backoff, a failed value would come next again.
+ */
+export const mayPrefetchValue = (tx: TxView, { backoffMillis, isStrict }: Redelivery, waiting: Value): boolean =>
+  !isStrict &&
+  ValueMetadata.deliveriesOf(waiting) === 0 &&
+  (ValueMetadata.expiryOf(waiting) ?? ValueMetadata.failureOf(waiting)) === undefined &&
+  waiting.size <= Math.min(maxPrefetchedBytes, limitsOf(tx).valueBytes / 2) &&
+  backoffMillis(1) !== 0

@@ -103,15 +103,19 @@ const setReservationsLeft = (engine: Engine, { key }: Reserver<unknown>, count: 
 }
 
 /**
- * Processes that share a file write one at a time and rarely conflict, and a second commit would cost a second sync.
+ * Whether work may be reserved or prefetched. A store in memory has no round trip to save.
  *
  * One request must be able to give back all that the store may have moved, or the items would stay hidden forever. That
  * reads each cell, deletes it and writes it again, and a job has some further cells.
  */
-export const mayReserveIn = ({ backend }: Engine): boolean => {
-  const { limits, reach } = backend.capabilities
-  return reach === "network" && limits.requestBytes >= 4 * maxTakenBytes && limits.requestWrites >= 8 * maxTakenKeys
+export const canGiveBackIn = ({ backend, sync }: Engine): boolean => {
+  const { requestBytes, requestWrites } = backend.capabilities.limits
+  return sync === undefined && requestBytes >= 4 * maxTakenBytes && requestWrites >= 8 * maxTakenKeys
 }
+
+/** Processes that share a file write one at a time and rarely conflict, and a second commit would cost a second sync. */
+export const mayReserveIn = (engine: Engine): boolean =>
+  engine.backend.capabilities.reach === "network" && canGiveBackIn(engine)
 
 /** Whether this attempt of a take should reserve. If the take can't, it gets turns instead. */
 export const shouldReserve = (tx: TxView, reserver: Reserver<unknown> | undefined): boolean => {

@@ -11,7 +11,7 @@ import { type ItemWorker, runItemWorker, type SlotLeases } from "./workerSlots.t
 
 /**
  * In a tenant, a slot takes only while the tenant allows that. Each take keeps the tenant open until its next check, so
- * that it does not close between two items of a backlog.
+ * that it does not close between two items of a backlog. Nothing is prefetched.
  */
 const inTenant = <H>({ end, take }: SlotLeases<H, unknown>, work: LocalWork): SlotLeases<H, unknown> => ({
   take: (restore, previous) =>

@@ -26,9 +26,24 @@ export interface WorkerOptions {
    * their work waits for another worker. This does not count as an attempt or a delivery. Default: 10 seconds.
    */
   readonly grace?: Duration.Input | undefined
+  /**
+   * The most work that the worker leases ahead of its free handlers. It does that only in a backlog whose handlers take
+   * under 5 ms, and gives back what has not started within 20 ms. 0 turns it off. Default: 384.
+   */
+  readonly prefetch?: number | undefined
 }
 
+/** The options that all kinds of workers have, including those that never prefetch. */
 export const workerOptionNames = { concurrency: true, grace: true }
+
+/** The checked options that say how much work a worker leases. */
+export interface Capacity {
+  readonly concurrency: number
+  readonly prefetch: number
+}
+
+/** Three takes: one runs, while the next is collected and a third is reserved (`JobPrefetch.ts`). */
+const defaultPrefetch = 384
 
 /**
  * A worker that needs longer than this to stop logs the handlers that it waits for. This time exceeds the default
@@ -116,20 +131,23 @@ export interface Lifecycle {
  */
 export const runUntilStopped = (
   { isClosing, label, options, stopsQuietly = false }: Lifecycle,
-  work: (concurrency: number, running: RunningHandlers) => Effect.Effect<never, StoreError, any>
+  work: (capacity: Capacity, running: RunningHandlers) => Effect.Effect<never, StoreError, any>
 ): Effect.Effect<never, StoreError, any> =>
   Effect.gen(function* () {
-    yield* requireKnownOptions("A worker", options, workerOptionNames)
+    yield* requireKnownOptions("A worker", options, { ...workerOptionNames, prefetch: true })
     // The cast is right, because `wholeNumber` throws only `StoreError`.
-    const concurrency = yield* Effect.try({
-      try: () => wholeNumber("The concurrency of a worker", options?.concurrency ?? 1, 1),
+    const capacity = yield* Effect.try({
+      try: (): Capacity => ({
+        concurrency: wholeNumber("The concurrency of a worker", options?.concurrency ?? 1, 1),
+        prefetch: wholeNumber("The prefetch of a worker", options?.prefetch ?? defaultPrefetch, 0)
+      }),
       catch: (error) => error as StoreError
     })
     const graceMillis = yield* inMillis("The grace of a worker", options?.grace ?? "10 seconds")
     const running = new RunningHandlers()
     return yield* Effect.uninterruptibleMask(
       Effect.fnUntraced(function* (restore) {
-        const all = yield* Effect.forkChild(running.signalFailure(work(concurrency, running)))
+        const all = yield* Effect.forkChild(running.signalFailure(work(capacity, running)))
         const exit = yield* Effect.exit(restore(Deferred.await(running.failure)))
         all.interruptUnsafe()
         running.stopping.openUnsafe()

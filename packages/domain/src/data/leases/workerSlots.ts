@@ -18,9 +18,11 @@ import { hasTracer } from "../../stm/interop/spans.ts"
 import { deliveryAnnotations, type NamedDelivery } from "./asHandler.ts"
 import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 import { inHandlerSpan, logHandlerFailure } from "./observeHandler.ts"
+import type { Prefetchable } from "./Prefetch.ts"
+import { type Prefetcher, prefetchingSlots } from "./prefetchingSlots.ts"
 import { type Lifecycle, type RunningHandlers, runUntilStopped } from "./workerLifecycle.ts"
 
-interface Held {
+interface Held extends Prefetchable {
   readonly session: HolderSession
 }
 
@@ -40,6 +42,8 @@ export interface SlotLeases<H, B> {
    * stopped, and costs no delivery. If the store does not respond, this continues in the background.
    */
   readonly end: (held: H, exit: Exit.Exit<B, unknown>) => Effect.Effect<unknown, never, any>
+  /** Returns how to prefetch after work that has `mayPrefetch`. */
+  readonly prefetcherOf?: ((last: H) => Prefetcher<H>) | undefined
 }
 
 export interface SlotHandler<H, B> {
@@ -118,12 +122,12 @@ export const runItemWorker = <H extends Held>(
       return inHandlerSpan(name, label, logged, { "weft.delivery": deliveries })
     })
   const slot = { labelOf: (held: H) => describe(held).label, run, logFailure }
-  return runUntilStopped({ ...source, options }, (length, running) =>
-    Effect.flatMap(source.outages, (outages) =>
+  return runUntilStopped({ ...source, options }, (capacity, running) =>
+    Effect.flatMap(Effect.all([source.outages, Effect.context<any>()]), ([outages, context]) => {
+      const leases = prefetchingSlots(source, capacity, context)
       // After `CommitUnknown`, a take undoes whatever it may have done. So it is safe to repeat it then, too.
-      running.repeat(
-        Array.from({ length }, () => around(repeatSlot(outages.retry(handleNext(source, slot, running), isOutage))))
-      )
-    )
+      const loop = () => around(repeatSlot(outages.retry(handleNext(leases, slot, running), isOutage)))
+      return Effect.ensuring(running.repeat(Array.from({ length: capacity.concurrency }, loop)), leases.stop)
+    })
   )
 }

@@ -81,7 +81,7 @@ export const cleanupAt = (tx: TxView, session: Session, name: Key): Cells.Cleanu
 }
 
 /** Removes a cleanup action without running it. */
-export const dropCleanup = (tx: TxView, session: Session, name: Key): void =>
+export const dropCleanup = (tx: TxView, session: Cells.SessionRef, name: Key): void =>
   tx.delete(Cells.cleanupPrefix(session.id) + name)
 
 const removedByOther =

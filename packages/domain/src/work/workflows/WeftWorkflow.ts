@@ -368,7 +368,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
       const watch = yield* dataWaits.watcher(concurrency)
       const registered = { shared, engine, workflow, body, watch, knownPatches: new Set<string>(), nestedWork }
       const queue = executions.queue(workflow._tag)
-      const sharing: SharingOptions = { concurrency, grace, fairPriority }
+      const sharing: SharingOptions = { concurrency, grace, fairPriority, prefetch: 0 }
       yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
     },
     Effect.provideService(Store, store)

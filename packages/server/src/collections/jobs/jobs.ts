@@ -40,6 +40,7 @@ import {
   JobSchemas,
   NoJobResult,
   type NoPromise,
+  prefetchingSlots,
   removeSeriesIfDropped,
   repeatSlot,
   requireKnownOptions,
@@ -80,7 +81,7 @@ import {
 } from "../Kind.ts"
 import { type HeldLease, leaseLost } from "../leases/HeldLease.ts"
 import { Dropped, type LeaseCalls, type WithLease } from "../leases/leases.ts"
-import { connectionStateOf, remoteHandlers, slotLeases } from "../leases/remoteHandlers.ts"
+import { connectionStateOf, remoteHandlers, revoking, slotLeases } from "../leases/remoteHandlers.ts"
 import { SchemaDigest } from "../leases/SchemaDigest.ts"
 
 const ChildPage = Schema.Struct({
@@ -393,13 +394,12 @@ const runClientWorker = <A, B>(
     ...connectionStateOf(stub.connection),
     ...parkerOf<A, B>(stub),
     scheduler: () => ({ begin: Effect.void, loops: [stub.send("schedule", {})], stop: Effect.void }),
-    start: (length, running) => ({
-      loops: Array.from({ length }, () =>
-        Effect.provideService(repeatSlot(handleNext(leases, handler, running)), WorkerStopping, running.stopping)
-      ),
-      stop: Effect.void,
-      stopIfIdle: () => true
-    })
+    start: (capacity, running, context) => {
+      const slots = prefetchingSlots(leases, capacity, context)
+      const loop = () =>
+        Effect.provideService(repeatSlot(handleNext(slots, handler, running)), WorkerStopping, running.stopping)
+      return { loops: Array.from({ length: capacity.concurrency }, loop), stop: slots.stop, stopIfIdle: () => true }
+    }
   })
 }
 
@@ -461,11 +461,28 @@ const workersOf = <A, B>(
     batchWorker: (handler, options) => {
       const definition = Definition.ofHandler(name, handler, callSite())
       return Effect.flatMap(Batches.make(observer, definition, handler, options), (batches) =>
-        work(inBatch(batches, send), { grace: options.grace, concurrency: batches.limits.size * batches.limits.calls })
+        work(inBatch(batches, send), {
+          grace: options.grace,
+          prefetch: 0,
+          concurrency: batches.limits.size * batches.limits.calls
+        })
       )
     }
   }
 }
+
+/** Whether a call may stop a job, or put one before the others. */
+const overtakes = (tag: string, payload: any): boolean => {
+  if (tag === "addMany") return payload.jobs.some((job: any) => job.priority < 0)
+  if (tag === "add" || tag === "change") return (payload.to ?? payload).priority < 0
+  return ["bulk", "cancel", "hold", "pause", "remove", "retry", "setLimits"].includes(tag)
+}
+
+/** Makes the calls that change what starts next take the prefetched jobs away from this client's workers. */
+const revokingStub = <A, B>(stub: Stub<JobsTable<A, B>>): Stub<JobsTable<A, B>> => ({
+  ...stub,
+  send: (tag, payload) => (overtakes(tag, payload) ? revoking(stub, stub.send(tag, payload)) : stub.send(tag, payload))
+})
 
 const jobsHandle = <A, B>(
   { connection, listen, name, send, store }: Stub<JobsTable<A, B>>,
@@ -507,5 +524,5 @@ export interface JobsKind extends KindTypes {
 
 export const jobsKind = collectionKind<JobsKind>(["DJobs"], (handle, schemas) => ({
   table: jobsTable(handle, schemas),
-  client: (stub: Stub<JobsTable<any, any>>) => jobsHandle(stub, schemas)
+  client: (stub: Stub<JobsTable<any, any>>) => jobsHandle(revokingStub(stub), schemas)
 }))

@@ -4,6 +4,7 @@
  *
  * - **Takers join a call with ends** if there is one, which never waits. Otherwise they share one wait. A taker of a
  *   tuple waits alone, because it needs a ticket.
+ * - **A prefetch joins the ends that are due**, and never waits. It has no takers, and gets nothing after an error.
  * - **A shared call is tried once.** After an error it is sealed, and each of its callers gets a call of its own. So
  *   only a lone call is ever retried or refused, and no caller gets the error of another.
  * - **If a taker leaves**, its call is sealed too. That undoes the takes for which no taker is left. The other takers
@@ -86,6 +87,8 @@ export type Outcome = "acknowledged" | "removed" | "lost"
 export interface Grant extends Readonly<Response["taken"][number]> {
   /** Lets the session close once it is idle. The end of the lease calls this. Idempotent. */
   readonly release: () => void
+  /** As in `Prefetchable`. */
+  readonly mayPrefetch: boolean
 }
 
 /** Runs the retry schedule that this client has for a job. */
@@ -131,13 +134,26 @@ interface Taker extends TakeOptions {
   grant?: Grant
 }
 
+interface Prefetch {
+  readonly count: number
+  readonly grants: Deferred.Deferred<ReadonlyArray<Grant>>
+}
+
 interface Call<B> {
   readonly id: CallId
   readonly ends: ReadonlyArray<Ending<B>>
   readonly takers: ReadonlyArray<Taker>
+  readonly prefetch: Prefetch | undefined
   /** Ends the wait of the call. */
   readonly stop: Deferred.Deferred<"stop">
   fiber?: Fiber.Fiber<unknown, unknown>
+}
+
+interface CallOptions {
+  readonly rpc?: "acknowledge" | "end"
+  /** As in `Ender`. */
+  readonly context?: Context.Context<never> | undefined
+  readonly prefetch?: Prefetch
 }
 
 const isPresent = ({ resume }: Taker): boolean => resume !== undefined
@@ -184,6 +200,7 @@ export class Exchanger<A, B> {
   private readonly fork: (effect: Effect.Effect<unknown, unknown>) => Fiber.Fiber<unknown, unknown>
   /** The takers that are in no call, in the order of their arrival. */
   private takers = new Set<Taker>()
+  private readonly prefetches: Array<Prefetch> = []
   private readonly unsent: Record<"acknowledge" | "end", Array<Ending<B>>> = { acknowledge: [], end: [] }
   /** The calls in flight. Those of callers that can't share are counted apart, and delay no others. */
   private readonly inFlight = { acknowledge: 0, end: 0, lease: 0, alone: 0 }
@@ -232,6 +249,14 @@ export class Exchanger<A, B> {
     })
   }
 
+  /** Returns up to `count` leases for a worker that prefetches. It must not be interrupted. */
+  prefetch(count: number): Effect.Effect<ReadonlyArray<Grant>> {
+    const grants = Deferred.makeUnsafe<ReadonlyArray<Grant>>()
+    this.prefetches.push({ count, grants })
+    this.flushSoon()
+    return Deferred.await(grants)
+  }
+
   /** Begins to end a lease. */
   end(rpc: "acknowledge" | "end", grant: Grant, end: End<B>, ender: Ender = {}): Ending<B> {
     const { cause, context, decide, isAlone, worker } = ender
@@ -239,7 +264,7 @@ export class Exchanger<A, B> {
     const ending = { grant, end, json, worker, decide, outcome: Deferred.makeUnsafe<Outcome, StoreError>() }
     if (this.session.isLost()) resolve(ending, "lost")
     else if (end._tag === "Failed") this.sendFailure(ending, cause!)
-    else if (json === undefined || isAlone === true) this.start("alone", [ending], [], rpc, context)
+    else if (json === undefined || isAlone === true) this.start("alone", [ending], [], { rpc, context })
     else {
       this.unsent[rpc].push(ending)
       this.flushSoon()
@@ -280,7 +305,9 @@ export class Exchanger<A, B> {
   private flush(limit: number): void {
     const { inFlight, unsent } = this
     while (unsent.acknowledge.length > 0 && inFlight.acknowledge < limit)
-      this.start("acknowledge", nextEnds(unsent.acknowledge, maxExchangeItems), [], "acknowledge")
+      this.start("acknowledge", nextEnds(unsent.acknowledge, maxExchangeItems), [], { rpc: "acknowledge" })
+    for (const prefetch of this.prefetches.splice(0))
+      this.start("end", nextEnds(unsent.end, maxExchangeItems), [], { prefetch })
     const needsTickets = this.calls.tuples !== undefined
     const willWait = this.isDrained && !needsTickets
     while (unsent.end.length > 0 && inFlight.end < limit) {
@@ -313,7 +340,8 @@ export class Exchanger<A, B> {
 
   private noteIfIdle(): void {
     const { acknowledge, alone, end, lease } = this.inFlight
-    if (this.leases.size + this.takers.size + acknowledge + alone + end + lease === 0) this.onIdle?.()
+    if (this.leases.size + this.takers.size + this.prefetches.length + acknowledge + alone + end + lease === 0)
+      this.onIdle?.()
   }
 
   /** Removes and returns the first takers that may join a call. */
@@ -331,19 +359,19 @@ export class Exchanger<A, B> {
     kind: keyof typeof this.inFlight,
     ends: Call<B>["ends"],
     takers: Call<B>["takers"],
-    rpc: "acknowledge" | "end" = "end",
-    context?: Context.Context<never>
+    { context, prefetch, rpc = "end" }: CallOptions = {}
   ): void {
     const { requests } = this.session
-    const call: Call<B> = { id: requests.next(), ends, takers, stop: Deferred.makeUnsafe() }
+    const call: Call<B> = { id: requests.next(), ends, takers, prefetch, stop: Deferred.makeUnsafe() }
     for (const taker of takers) taker.call = call
-    const weight = kind === "end" && ends.length >= manyEnds ? maxInFlight : 1
+    const weight = kind === "end" && (ends.length >= manyEnds || prefetch !== undefined) ? maxInFlight : 1
     this.inFlight[kind] += weight
     const run = rpc === "acknowledge" ? this.acknowledge(call, context) : this.exchange(call)
     call.fiber = this.fork(this.session.isLost() ? Effect.sync(() => this.abandon(call, "lost")) : run)
     call.fiber.addObserver(() => {
       requests.release(call.id)
       this.inFlight[kind] -= weight
+      if (prefetch !== undefined) Deferred.doneUnsafe(prefetch.grants, Effect.succeed([]))
       if (this.takers.size + this.unsent.acknowledge.length + this.unsent.end.length > 0) this.flushSoon()
       else this.noteIfIdle()
     })
@@ -386,7 +414,7 @@ export class Exchanger<A, B> {
         for (const each of ends) {
           if (hasCode(error, "Dropped")) resolve(each, "removed")
           else if (commitUnknown === undefined && hasNoSession(error)) resolve(each, "lost")
-          else if (maySplit()) this.start("alone", [each], [], "acknowledge")
+          else if (maySplit()) this.start("alone", [each], [], { rpc: "acknowledge" })
           else Deferred.doneUnsafe(each.outcome, commitUnknown ? Effect.fail(commitUnknown) : Effect.failCause(cause))
         }
       }
@@ -394,9 +422,11 @@ export class Exchanger<A, B> {
   }
 
   /** Returns the response to a call, or why its wait was given up. */
-  private request({ ends, id, stop, takers }: Call<B>, schemaDigest: number | undefined) {
+  private request({ ends, id, prefetch, stop, takers }: Call<B>, schemaDigest: number | undefined) {
     const { caller, calls, remote, session } = this
-    const fields = schemaDigest === undefined ? { want: takers.length } : { want: takers.length, schemaDigest }
+    const want = prefetch?.count ?? takers.length
+    const fields = schemaDigest === undefined ? { want } : { want, schemaDigest }
+    if (prefetch !== undefined) return session.run(this.send("end", id, ends, { ...fields, isPrefetch: true }))
     if (takers.length === 0 && ends.length === 1) {
       const isRefusal = (error: unknown) => StoreError.is(error) && !isStoreFailure(error)
       return Effect.suspend(() => Fiber.join(session.settle(this.send("end", id, ends, fields), isRefusal)))
@@ -426,20 +456,24 @@ export class Exchanger<A, B> {
   private exchange(call: Call<B>): Effect.Effect<void> {
     return Effect.gen({ self: this }, function* () {
       const { calls, session } = this
-      const { ends, id, takers } = call
+      const { ends, id, prefetch, takers } = call
       const request = Effect.exit<Response | "park" | "stop", StoreError | SessionLost, never>(
         this.request(call, calls.schemaDigest && (yield* calls.schemaDigest.current))
       )
       const sentMillis = steadyMillis(session.connection.clock)
       let exit = yield* request
       // If the machine has slept while the response was waiting, the leases may be over. A second copy tells.
-      if (Exit.isSuccess(exit) && typeof exit.value === "object" && takers.length > 0 && session.mayBeOver())
-        exit = yield* request
+      const takes = takers.length > 0 || prefetch !== undefined
+      if (Exit.isSuccess(exit) && typeof exit.value === "object" && takes && session.mayBeOver()) exit = yield* request
       if (Exit.isFailure(exit)) return yield* this.recover(call, exit.cause)
       const present = takers.filter(isPresent).length
       const response = typeof exit.value === "object" ? exit.value : yield* this.seal(id, present, present)
       if (ends.length > 0) this.noteRoundTrip(sentMillis)
       resolveAll(ends, response.ended)
+      if (prefetch !== undefined) {
+        const grants = response.taken.map((taken) => this.grantOf(taken, true))
+        return void Deferred.doneUnsafe(prefetch.grants, Effect.succeed(grants))
+      }
       const waitsAlone = calls.tuples === undefined ? ends.length === 0 && present < takers.length : !response.isFull
       const granted = this.distribute(call, response, waitsAlone)
       if (granted < response.taken.length) yield* this.seal(id, granted, 0)
@@ -450,7 +484,11 @@ export class Exchanger<A, B> {
   }
 
   /** Gives the leases of a response to the takers of its call, in order. Returns how many have found a taker. */
-  private distribute({ takers }: Call<B>, { isFull, taken }: Response, waitsAlone: boolean): number {
+  private distribute(
+    { takers }: Call<B>,
+    { isFull, mayPrefetch = false, taken }: Response,
+    waitsAlone: boolean
+  ): number {
     if (takers.length > 0) this.isDrained = taken.length < takers.length && !isFull
     if (isFull) this.maxTakes = Math.max(1, taken.length)
     else if (taken.length >= this.maxTakes) this.maxTakes = Math.min(maxExchangeItems, 2 * this.maxTakes)
@@ -458,7 +496,8 @@ export class Exchanger<A, B> {
     for (const taker of takers) {
       // A taker runs as soon as it is woken, and may interrupt the next one.
       if (!isPresent(taker)) continue
-      if (granted < taken.length) wake(taker, Effect.succeed((taker.grant = this.grantOf(taken[granted++]!))))
+      if (granted < taken.length)
+        wake(taker, Effect.succeed((taker.grant = this.grantOf(taken[granted++]!, mayPrefetch))))
       else if (waitsAlone) this.start("alone", [], [taker])
     }
     if (!waitsAlone) this.requeue(takers)
@@ -469,7 +508,7 @@ export class Exchanger<A, B> {
     if (takers.some(isPresent)) this.takers = new Set([...takers.filter(isPresent), ...this.takers])
   }
 
-  private grantOf(taken: Response["taken"][number]): Grant {
+  private grantOf(taken: Response["taken"][number], mayPrefetch: boolean): Grant {
     const unpin = this.session.pin()
     this.leases.add(taken.lease)
     const release = () => {
@@ -477,7 +516,8 @@ export class Exchanger<A, B> {
       unpin()
       this.noteIfIdle()
     }
-    return { ...taken, release }
+    // The calls of one caller carry its locks and headers, which a prefetch would lack.
+    return { ...taken, release, mayPrefetch: mayPrefetch && this.caller === undefined }
   }
 
   // Failures ---------------------------------------------------------------------------------------------------------
@@ -485,7 +525,7 @@ export class Exchanger<A, B> {
   /** Seals a call that has failed, because a copy may have run, or may still arrive. Then sends its parts alone. */
   private recover(call: Call<B>, cause: Cause.Cause<StoreError | SessionLost>): Effect.Effect<void> {
     const { session } = this
-    const { ends, id, takers } = call
+    const { ends, id, prefetch, takers } = call
     const error = Cause.squash(cause)
     const sealed = session.isLost() ? Effect.succeed(emptyResponse) : this.seal(id, 0, 0, error)
     return Effect.map(sealed, ({ ended }) => {
@@ -500,7 +540,8 @@ export class Exchanger<A, B> {
       // worked then, so they count as lost only if a server has said that the session is gone.
       else if (session.isLost())
         this.abandon(call, SessionLost.is(error) && !session.isEndedByStore ? "acknowledged" : "lost")
-      else if (ends.length + takers.length > 1) for (const each of ends) this.start("alone", [each], [])
+      else if (ends.length + takers.length > 1 || prefetch !== undefined)
+        for (const each of ends) this.start("alone", [each], [])
       else this.replaceRefused(ends[0]!, error)
       this.requeue(takers)
     })

@@ -76,6 +76,10 @@ export class HeldLease<A, B> {
     this.receivedMillis = steadyMillis(this.session.connection.clock)
   }
 
+  get mayPrefetch(): boolean {
+    return this.grant.mayPrefetch
+  }
+
   /** How long ago the lease has arrived. */
   get heldMillis(): number {
     return steadyMillis(this.session.connection.clock) - this.receivedMillis

@@ -10,10 +10,11 @@
  *    the digest of its Schema. The store records that, and skips the item for this digest (`SchemaDigest.ts`).
  * 3. Its next take gets an item that it can decode, and `acquire` returns that lease.
  */
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
-import { type Restore, retryUnreadableMillis } from "@weft/domain/internal/client"
+import { type Prefetcher, type Restore, retryUnreadableMillis } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import { beginWait, retryEachTransaction } from "../../client/outageRetries.ts"
 import type { Remote } from "../../client/Remote.ts"
@@ -122,3 +123,28 @@ export const acquire = <A, B>(
     // Opening the session may fail in an outage. `beginWait` then retries.
     (self) => beginWait(calls.connection, self)
   )
+
+/** Returns how a worker prefetches through the exchanger of its last lease. */
+export const prefetcherOf = <A, B>(
+  calls: LeaseCalls<A, B>,
+  { exchanger }: HeldLease<A, B>
+): Prefetcher<HeldLease<A, B>> => {
+  const giveBack = (leases: ReadonlyArray<Pick<HeldLease<A, B>, "grant" | "exchanger">>) => {
+    const ends = leases.map((each) => each.exchanger.end("end", each.grant, { _tag: "Cancelled" }))
+    return Effect.forEach(ends, ({ outcome }) => Effect.ignore(Deferred.await(outcome)), { discard: true })
+  }
+  const decodeAll = (grants: ReadonlyArray<Grant>) =>
+    Effect.flatMap(Effect.exit(Effect.forEach(grants, (grant) => itemOf(calls, grant, exchanger))), (exit) =>
+      // `acquire` knows what to do about an item that is unreadable or gone.
+      Exit.isFailure(exit) || exit.value.includes(undefined)
+        ? Effect.as(giveBack(grants.map((grant) => ({ grant, exchanger }))), [])
+        : Effect.succeed(exit.value.map((item, i) => new HeldLease(item!, grants[i]!, exchanger, calls.decide)))
+    )
+  return {
+    owner: exchanger.remote,
+    name: calls.name,
+    grace: exchanger.session.connection.grace,
+    take: (count) => Effect.flatMap(exchanger.prefetch(count), decodeAll),
+    giveBack
+  }
+}

@@ -153,7 +153,10 @@ export const decodeItem = <A>(
     : Effect.updateContext(decoded, (own: Context.Context<never>) => Context.merge(ofLayer, own))
 }
 
-export interface Request<B> extends Pick<Exchange<B>, "id" | "keep" | "schemaDigest" | "running" | "want"> {
+export interface Request<B> extends Pick<
+  Exchange<B>,
+  "id" | "isPrefetch" | "keep" | "schemaDigest" | "running" | "want"
+> {
   readonly ends: ReadonlyArray<{ readonly lease: string; readonly end: End<B> }>
 }
 
@@ -167,14 +170,15 @@ const Response = Schema.Struct({
       error: Schema.optionalKey(StoreError)
     })
   ),
-  isFull: Schema.Boolean
+  isFull: Schema.Boolean,
+  mayPrefetch: omittable(Schema.Boolean)
 })
 export type Response = typeof Response.Type
 
 const responseOf = <A>(
   { findDisputed, name }: ServerCall,
   schemas: LeaseSchemas<A, any>,
-  { ended, isFull = false, taken }: Exchanged<A>
+  { ended, isFull = false, mayPrefetch, taken }: Exchanged<A>
 ) => {
   // The reason may show stored data or a secret of the server, so the client does not get it.
   const unreadable = () => undecodable(`The server can't read or send an item of "${name}"`, { key: name })
@@ -190,7 +194,12 @@ const responseOf = <A>(
     })
   })
   const concurrency = encoded.every(Exit.isExit) ? 1 : "unbounded"
-  return Effect.map(Effect.all(encoded, { concurrency }), (all): Response => ({ ended, isFull, taken: all }))
+  return Effect.map(Effect.all(encoded, { concurrency }), (all): Response => ({
+    ended,
+    isFull,
+    mayPrefetch,
+    taken: all
+  }))
 }
 
 const isRequeue = ({ end }: Request<unknown>["ends"][number]) => end._tag === "Cancelled" || end._tag === "Interrupted"
@@ -211,6 +220,7 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
     id: RequestId,
     ends: ends.check(Schema.isMaxLength(maxExchangeItems)),
     want: count,
+    isPrefetch: omittable(Schema.Boolean),
     keep: omittable(count),
     running: omittable(Schema.Array(Schema.String).check(Schema.isMaxLength(maxRunningLeases))),
     ...schemaDigestField,
@@ -233,7 +243,8 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
       ...common,
       ...leasing,
       mode: "wait",
-      run: (p, server) => run(p, server, p.ends.length === 0 ? {} : { authorize: server.requireWrite([server.name]) })
+      run: (p, server) =>
+        run(p, server, p.ends.length === 0 && !p.isPrefetch ? {} : { authorize: server.requireWrite([server.name]) })
     },
     /**
      * Never waits, and ends its leases even if its take is refused. Requeuing needs no permission. The mode is `read`
@@ -247,7 +258,8 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
       run: (p, server) => {
         const authorize = server.authorize(Effect.void)
         const onlyEnd = () => run(p, server, { want: 0, authorize: p.ends.every(isRequeue) ? undefined : authorize })
-        if (p.want === 0 || (p.ends.length === 0 && p.keep === undefined) || server.isOverloaded()) return onlyEnd()
+        const wouldWait = p.ends.length === 0 && p.keep === undefined && !p.isPrefetch
+        if (p.want === 0 || wouldWait || server.isOverloaded()) return onlyEnd()
         return Effect.catchIf(server.asNewWork(run(p, server, { authorize })), Predicate.not(isStoreDown), onlyEnd)
       }
     },

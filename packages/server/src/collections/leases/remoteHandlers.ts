@@ -23,6 +23,7 @@ import {
   leaseLostError,
   Owner,
   type Restore,
+  revokePrefetched,
   runItemWorker,
   runWhileLeased,
   type SlotLeases,
@@ -31,7 +32,7 @@ import {
 import type { StoreError } from "@weft/domain/StoreError"
 import type { OwnConnection } from "../../client/ownConnection.ts"
 import type { Remote } from "../../client/Remote.ts"
-import { acquire } from "./acquire.ts"
+import { acquire, prefetcherOf } from "./acquire.ts"
 import type { Outcome } from "./Exchanger.ts"
 import { encodeExit, type End } from "./exchanges.ts"
 import type { EndWait, HeldLease } from "./HeldLease.ts"
@@ -149,8 +150,16 @@ export const slotLeases = <A, B>(calls: LeaseCalls<A, B>): SlotLeases<HeldLease<
     if (lease.state === "done") return Effect.void
     lease.state = "ended"
     return finish(calls, lease, exit, forms.worker)
-  }
+  },
+  prefetcherOf: (last) => prefetcherOf(calls, last)
 })
+
+/** Runs a call that changes what starts next. Afterwards, nothing that this client has prefetched will start. */
+export const revoking = <A, E, R>(
+  { connection, name }: Pick<LeaseCalls<any, any>, "connection" | "name">,
+  call: Effect.Effect<A, E, R>
+): Effect.Effect<A, E, R | Remote> =>
+  Effect.ensuring(call, Effect.ignore(Effect.flatMap(connection, (remote) => revokePrefetched(remote, name))))
 
 /** What a worker needs of its connection. */
 export const connectionStateOf = (connection: OwnConnection) => ({

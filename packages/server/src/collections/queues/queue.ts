@@ -26,7 +26,7 @@ import { limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 import type { HeldLease } from "../leases/HeldLease.ts"
 import { Dropped, type LeaseCalls, type WithLease } from "../leases/leases.ts"
-import { deliveryOf, remoteHandlers, runRemoteWorker } from "../leases/remoteHandlers.ts"
+import { deliveryOf, remoteHandlers, revoking, runRemoteWorker } from "../leases/remoteHandlers.ts"
 import { retryDelayedMethod, retryDelayedTable } from "../leases/retryDelayed.ts"
 import { SchemaDigest } from "../leases/SchemaDigest.ts"
 import { allValues, readFirst, upTo } from "../writes/readFirst.ts"
@@ -238,7 +238,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, schema: Wire<A>): DPriorityQu
     size: send("size", {}),
     isEmpty: send("isEmpty", {}),
     isFull: send("isFull", {}),
-    clear: send("clear", {}),
+    clear: revoking(stub, send("clear", {})),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
     ...leasedTakesOf(stub, schema),
     retryDelayed: retryDelayedMethod(send),

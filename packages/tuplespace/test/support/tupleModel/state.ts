@@ -165,7 +165,7 @@ const ownSchema = {
 base.registration.schemasIn = () => ownSchema
 
 export const makeCells = (maxDeliveries = 4): SpaceCells<Tuple> =>
-  new SpaceCells(base, { maxDeliveries, backoffMillis: () => 0 })
+  new SpaceCells(base, { maxDeliveries, isStrict: true, backoffMillis: () => 0 })
 
 export const sessionName = (process: number, sessionNumber: number): string => `${"pqrs"[process]}${sessionNumber}`
 

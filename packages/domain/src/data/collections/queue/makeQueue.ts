@@ -74,7 +74,7 @@ export const makeQueue = <S extends Schema.Constraint>(
   const { strategy = "suspend" } = options
   const label = `queue ${JSON.stringify(name)}`
   if (capacity !== undefined) wholeOption(`The capacity of ${label}`, capacity, 1)
-  const { backoffMillis, maxDeliveries } = redeliveryOf(label, options)
+  const redelivery = redeliveryOf(label, options)
   checkWord(`The strategy of ${label}`, strategy, ["suspend", "dropping", ...(kind === "DQueue" ? ["sliding"] : [])])
   if (first !== undefined) checkWord(`The option first of ${label}`, first, ["lowest", "highest"])
   const home = new Placement(name, options.partitionBy)
@@ -103,7 +103,7 @@ export const makeQueue = <S extends Schema.Constraint>(
     },
     hooks
   )
-  const cells = new QueueCells(base, capacity, maxDeliveries, backoffMillis, first)
+  const cells = new QueueCells(base, capacity, redelivery, first)
   cells.observing = { key: cells.inFlight, store: base.store, step: observeHandlers(base, cells) }
   const { store, value } = options
   return withDescription(new QueueImpl(base, cells, strategy), {

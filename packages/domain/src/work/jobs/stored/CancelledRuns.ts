@@ -39,7 +39,7 @@ export class CancelledRuns {
     this.idleWorkers = idleWorkers
   }
 
-  private wakeKeyOf(session: string): Key {
+  wakeKeyOf(session: string): Key {
     return this.wakeKeys + this.idleWorkers.keySuffixOf(session)
   }
 

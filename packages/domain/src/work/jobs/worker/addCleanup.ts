@@ -1,4 +1,6 @@
 /** Ties the active jobs of a worker to its session, so that other processes requeue them if this process dies. */
+import type { Key } from "../../../core/keys/Key.ts"
+import { encode } from "../../../core/keys/KeyCodec.ts"
 import { existsOf, type Jobs, type SessionRef } from "../../../core/sessions/SessionCells.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -23,3 +25,13 @@ export const addCleanup = (
     server
   })
 }
+
+/** A session's actions run in the order of their names. That of a reservation must precede that of all active jobs. */
+export const reservationName = (cells: JobCells, name: Key): Key => encode([cells.name, null]) + name
+
+/** Makes the end of the session requeue the jobs that it has taken at `started`, without counting a crash. */
+export const addReservation = (tx: TxView, session: SessionRef, cells: JobCells, name: Key, started: number): void =>
+  Sessions.addCleanup(tx, session, reservationName(cells, name), { kind: "reservedJobs", name: cells.name, started })
+
+export const dropReservation = (tx: TxView, session: SessionRef, cells: JobCells, name: Key): void =>
+  Sessions.dropCleanup(tx, session, reservationName(cells, name))

@@ -1,0 +1,97 @@
+/**
+ * Lets the slots of a worker prefetch (`Prefetch.ts`). While they do, one fiber takes for all of them, with one take in
+ * flight. The order of the work depends on that, and on no slot taking by itself until the surplus is back in the store.
+ *
+ * Clients of a server use this too, so it imports nothing of the engine.
+ */
+import type * as Context from "effect/Context"
+import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
+import * as Latch from "effect/Latch"
+import { maxPrefetchBatch, Prefetch, type Prefetchable } from "./Prefetch.ts"
+import type { Capacity } from "./workerLifecycle.ts"
+import type { SlotLeases } from "./workerSlots.ts"
+
+/** How the slots of a collection prefetch. */
+export interface Prefetcher<H> {
+  /** The store or the connection, and the name of the collection (`revokePrefetched`). */
+  readonly owner: object
+  readonly name: string
+  /** Takes up to `count` pieces of work, together with the ends that are due. It waits for none. */
+  readonly take: (count: number) => Effect.Effect<ReadonlyArray<H>, never, any>
+  /** Undoes takes, and waits until that has committed. */
+  readonly giveBack: (work: ReadonlyArray<H>) => Effect.Effect<unknown, never, any>
+  /** Limits for how long a worker that stops waits for that. */
+  readonly grace: { readonly waitUnlessDown: (wait: Effect.Effect<unknown>) => Effect.Effect<unknown> }
+}
+
+/** `stop` must run after the slots have ended. It gives back what is held. */
+export const prefetchingSlots = <H extends Prefetchable, B>(
+  leases: SlotLeases<H, B>,
+  capacity: Capacity,
+  context: Context.Context<any>
+): SlotLeases<H, B> & { readonly stop: Effect.Effect<void> } => {
+  const { prefetcherOf } = leases
+  const prefetch = prefetcherOf && Prefetch.make<H>(capacity, context, () => refill())
+  if (prefetch === undefined) return { ...leases, stop: Effect.void }
+  const changed = Latch.makeUnsafe()
+  let source: Prefetcher<H> | undefined
+  let refilling: Fiber.Fiber<void> | undefined
+  let isRefilling = false
+
+  const take = (count: number) => {
+    const sent = prefetch.begin()
+    return Effect.map(source!.take(count), (work) => {
+      prefetch.add(sent, work)
+      if (work.length === 0) prefetch.backOff()
+      else if (work.length < count) prefetch.endStreak()
+    })
+  }
+  const nextStep = () => {
+    if (prefetch.surplus.length > 0) return source!.giveBack(prefetch.surplus.splice(0, maxPrefetchBatch))
+    const count = prefetch.wanted()
+    return count > 0 ? take(count) : undefined
+  }
+  const steps = Effect.gen(function* () {
+    for (let step = nextStep(); step !== undefined; step = nextStep()) {
+      // The slots wake after the next take has left, so that the store and the handlers work at the same time.
+      const sent = yield* Effect.forkChild(step, { startImmediately: true })
+      yield* changed.open
+      yield* Fiber.join(sent)
+    }
+    isRefilling = false
+    yield* changed.open
+  })
+  const refill = (): void => {
+    if (isRefilling || prefetch.surplus.length + prefetch.wanted() === 0) return
+    isRefilling = true
+    refilling = Effect.runForkWith(context)(steps)
+  }
+
+  const next: SlotLeases<H, B>["take"] = (restore, previous) =>
+    Effect.suspend(() => {
+      const held = prefetch.shift()
+      if (held !== undefined) return Effect.succeed(held)
+      refill()
+      if (!isRefilling) return leases.take(restore, previous)
+      changed.closeUnsafe()
+      return Effect.flatMap(restore(changed.await), () => next(restore, previous))
+    })
+  return {
+    take: (restore, previous) => Effect.map(next(restore, previous), (held) => (prefetch.noteStart(), held)),
+    end: (held, exit) =>
+      Effect.suspend(() => {
+        prefetch.noteEnd(held)
+        if (prefetch.window > 0 && !isRefilling) {
+          source = prefetcherOf!(held)
+          prefetch.register(source.owner, source.name)
+          refill()
+        }
+        return leases.end(held, exit)
+      }),
+    stop: Effect.suspend(() => {
+      prefetch.close()
+      return isRefilling ? Effect.asVoid(source!.grace.waitUnlessDown(Fiber.await(refilling!))) : Effect.void
+    })
+  }
+}
