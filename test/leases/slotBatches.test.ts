@@ -123,19 +123,25 @@ describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
     expect((await play(kind, { count: 48, event: "rival" })).commits).toBeLessThan(30)
   })
 
-  it("a busy worker does not starve a taker that is further from the store", () => {
-    const program = Effect.gen(function* () {
-      const [server, work] = [MemoryBackend.make(), kind.make({ value: Schema.String })]
-      const open = (millis: number) => FarStore.openProcess(FarStore.remote(server, { there: Effect.sleep(millis) }))
-      const [near, far] = [yield* open(4), yield* open(15)]
-      yield* near.run(Effect.replicateEffect(kind.put(work, ""), 100))
-      yield* Effect.forkChild(near.run(kind.worker(work, () => Effect.void)))
-      yield* Effect.sleep(100)
-      yield* Effect.timeout(far.run(kind.ways.process!(work, () => Effect.void)), "1 second")
-    })
-    // The cast is right, because each step has got its store.
-    return new Sim().run(Effect.scoped(program) as Effect.Effect<void>)
-  })
+  it.each([
+    [0, 100],
+    [384, 1_500]
+  ])(
+    "a busy worker with a prefetch of %i does not starve a taker that is further from the store",
+    (prefetch, count) => {
+      const program = Effect.gen(function* () {
+        const [server, work] = [MemoryBackend.make(), kind.make({ value: Schema.String })]
+        const open = (millis: number) => FarStore.openProcess(FarStore.remote(server, { there: Effect.sleep(millis) }))
+        const [near, far] = [yield* open(4), yield* open(15)]
+        yield* near.run(Effect.replicateEffect(kind.put(work, ""), count, { concurrency: 100 }))
+        yield* Effect.forkChild(near.run(kind.worker(work, () => Effect.sleep(1), { prefetch })))
+        yield* Effect.sleep(prefetch === 0 ? 100 : 700)
+        yield* Effect.timeout(far.run(kind.ways.process!(work, () => Effect.void)), "1 second")
+      })
+      // The cast is right, because each step has got its store.
+      return new Sim().run(Effect.scoped(program) as Effect.Effect<void>)
+    }
+  )
 
   it("16 slots need one commit and a few reads for 16 items", async () => {
     const [few, many] = [await play(kind, { slots: 16, count: 96 }), await play(kind, { slots: 16, count: 192 })]
