@@ -10,7 +10,6 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
-import * as Struct from "effect/Struct"
 import { constUndefined } from "effect/Function"
 import type * as Changes from "@weft/domain/Changes"
 import type {
@@ -424,12 +423,19 @@ const workersOf = <A, B>(
     const handled = () =>
       handler(lease, {
         queue: name,
-        ...Struct.pick(item, ["id", "idempotencyKey", "name", "attempts", "scheduledMillis"]),
+        id: item.id,
+        idempotencyKey: item.idempotencyKey,
+        name: item.name,
+        attempts: item.attempts,
+        scheduledMillis: item.scheduledMillis,
         lease: { session: session.id, id },
         complete: (...[result]: ReadonlyArray<any>) => orFailIfLost(send("complete", { id, result })),
-        check: orFailIfLost(send("check", { id })),
-        checkpoint: Effect.flatMap(lease.call(send("checkpoint", { id }), Option.none()), (found) =>
-          Effect.fromOption(found, () => leaseLost(name, item.id))
+        // Most handlers use neither, so their calls are built only when they run.
+        check: Effect.suspend(() => orFailIfLost(send("check", { id }))),
+        checkpoint: Effect.suspend(() =>
+          Effect.flatMap(lease.call(send("checkpoint", { id }), Option.none()), (found) =>
+            Effect.fromOption(found, () => leaseLost(name, item.id))
+          )
         ),
         saveCheckpoint: (checkpoint) => orFailIfLost(send("saveCheckpoint", { id, checkpoint })),
         progress: (progress) => orFailIfLost(send("progress", { id, progress })),

@@ -44,7 +44,8 @@ import {
   type LeaseSchemas,
   maxExchangeItems,
   maxRunningLeases,
-  type Response
+  type Response,
+  takenIn
 } from "./exchanges.ts"
 import type { SchemaDigest } from "./SchemaDigest.ts"
 
@@ -471,7 +472,7 @@ export class Exchanger<A, B> {
       if (ends.length > 0) this.noteRoundTrip(sentMillis)
       resolveAll(ends, response.ended)
       if (prefetch !== undefined) {
-        const grants = response.taken.map((taken) => this.grantOf(taken, true))
+        const grants = takenIn(response).map((taken) => this.grantOf(taken, true))
         return void Deferred.doneUnsafe(prefetch.grants, Effect.succeed(grants))
       }
       const waitsAlone = calls.tuples === undefined ? ends.length === 0 && present < takers.length : !response.isFull
