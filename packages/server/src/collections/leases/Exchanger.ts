@@ -65,6 +65,9 @@ const manyEnds = 4
  */
 const millisPerWait = 20
 
+/** A prefetch waits while more ends than this are unconfirmed. That limits the work that a crash repeats. */
+const maxOpenEnds = 2 * maxExchangeItems
+
 /** A taker parks after it has waited this many lease durations. */
 const maxWaitLeases = 3
 
@@ -207,6 +210,8 @@ export class Exchanger<A, B> {
   private readonly inFlight = { acknowledge: 0, end: 0, lease: 0, alone: 0 }
   /** The names of the leases that have not ended, oldest first. */
   private readonly leases = new Set<string>()
+  /** Those of them whose end has begun. */
+  private readonly openEnds = new Set<string>()
   /** Whether the last take has found too few items. `maxWaits` calls of `lease` are enough then. */
   private isDrained = true
   private maxWaits = 1
@@ -263,6 +268,7 @@ export class Exchanger<A, B> {
     const { cause, context, decide, isAlone, worker } = ender
     const json = encodeEnd(this.calls.schemas, end)
     const ending = { grant, end, json, worker, decide, outcome: Deferred.makeUnsafe<Outcome, StoreError>() }
+    if (this.leases.has(grant.lease)) this.openEnds.add(grant.lease)
     if (this.session.isLost()) resolve(ending, "lost")
     else if (end._tag === "Failed") this.sendFailure(ending, cause!)
     else if (json === undefined || isAlone === true) this.start("alone", [ending], [], { rpc, context })
@@ -307,7 +313,7 @@ export class Exchanger<A, B> {
     const { inFlight, unsent } = this
     while (unsent.acknowledge.length > 0 && inFlight.acknowledge < limit)
       this.start("acknowledge", nextEnds(unsent.acknowledge, maxExchangeItems), [], { rpc: "acknowledge" })
-    for (const prefetch of this.prefetches.splice(0))
+    for (const prefetch of this.openEnds.size > maxOpenEnds ? [] : this.prefetches.splice(0))
       this.start("end", nextEnds(unsent.end, maxExchangeItems), [], { prefetch })
     const needsTickets = this.calls.tuples !== undefined
     const willWait = this.isDrained && !needsTickets
@@ -373,7 +379,8 @@ export class Exchanger<A, B> {
       requests.release(call.id)
       this.inFlight[kind] -= weight
       if (prefetch !== undefined) Deferred.doneUnsafe(prefetch.grants, Effect.succeed([]))
-      if (this.takers.size + this.unsent.acknowledge.length + this.unsent.end.length > 0) this.flushSoon()
+      const { prefetches, takers, unsent } = this
+      if (takers.size + prefetches.length + unsent.acknowledge.length + unsent.end.length > 0) this.flushSoon()
       else this.noteIfIdle()
     })
   }
@@ -514,6 +521,7 @@ export class Exchanger<A, B> {
     this.leases.add(taken.lease)
     const release = () => {
       if (!this.leases.delete(taken.lease)) return
+      this.openEnds.delete(taken.lease)
       unpin()
       this.noteIfIdle()
     }
