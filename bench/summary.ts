@@ -63,6 +63,13 @@ const twoServers = row(
   "a backlog of 30,000, 2 servers with a remote worker each, beside pg-boss"
 )
 
+const besideBatches = (size: number): Row =>
+  row(
+    ["running jobs, 2 processes with 16 handlers each", "PostgreSQL", `pg-boss, with batches of ${size}`],
+    "postgres",
+    `a backlog of 45,000, 2 workers, beside pg-boss with batches of ${size}`
+  )
+
 const besideWriter = row(
   [
     "server functions, 64 callers, beside an unrelated writer",
@@ -141,6 +148,7 @@ export const rows: ReadonlyArray<Row> = [
     "postgres",
     "a backlog of 90,000, 4 workers, beside pg-boss"
   ),
+  ...[16, 128].map(besideBatches),
   twoServers,
   row(["16 callers add jobs", "Redis", "BullMQ"], "jobs", "Redis, 16 callers add jobs"),
   row(
@@ -199,6 +207,7 @@ export const readmeRows: ReadonlyArray<Row> = [
     "jobs",
     "Redis, a backlog, 1 worker with 16 handlers"
   ),
+  ...[16, 128].map(besideBatches),
   remoteWorker("running jobs over typed RPC, 64 handlers"),
   twoServers
 ]

@@ -210,6 +210,16 @@ const throughTwoServers = (seconds: number, scale: number) =>
     )
   )
 
+const twoWorkers = { name: "DJobs", run: measuring(backlog, 2, { system: "Weft on PostgreSQL" }) }
+
+/** A batch of pg-boss is its way to prefetch. */
+const besideBatchesOf = (size: number): Workload => ({
+  name: `a backlog of 45,000, 2 workers, beside pg-boss with batches of ${size}`,
+  unit: "perSecond",
+  ours: twoWorkers,
+  peer: { name: "pg-boss", run: measuring(backlog, 2, { system: "pg-boss" }, size) }
+})
+
 /** A part of the benchmark `postgres`. */
 export const postgresWorkloads: ReadonlyArray<Workload> = [
   ...onPostgres("64 callers add jobs", addingBy(64), 0, ["graphile-worker", "pg-boss"]),
@@ -223,5 +233,6 @@ export const postgresWorkloads: ReadonlyArray<Workload> = [
     peer: { name: "pg-boss", run: measuring(smallBacklog, 2, { system: "pg-boss", delayMillis: 1 }) },
     // If the servers conflict, a job needs more than one round trip.
     bounds: [{ of: "roundTrips", max: 0.6 }]
-  }
+  },
+  ...[16, 128].map(besideBatchesOf)
 ]
