@@ -393,7 +393,8 @@ export interface Definition<TS extends Schema.Constraint, Ps extends Predicates>
   /**
    * The number of failed deliveries after which a tuple becomes a dead letter. Default: 36, which takes about a day
    * with the default backoffs. A tuple that keeps killing its process is dead after ten crashes, even if this allows
-   * more. A change also applies to existing tuples, from their next lease on.
+   * more. If you set it, crashes count towards it, and workers don't prefetch. A change also applies to existing tuples,
+   * from their next lease on.
    */
   readonly maxDeliveries?: number | undefined
   /**

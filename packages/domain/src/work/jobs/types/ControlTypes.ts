@@ -43,7 +43,7 @@ export interface Limits {
 export interface QueueControls<out R> {
   /**
    * Pauses the queue. No job becomes active after this has committed. Active jobs continue, and so do `add` and
-   * schedules.
+   * schedules. Jobs that another process has prefetched may start for a round trip and 20 ms.
    *
    * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Denied` and `CommitUnknown`.
    * - Conflicts: other changes of the controls.

@@ -188,7 +188,7 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
   readonly idempotencyKey: string
   /** As `Job.name`. */
   readonly name: string | undefined
-  /** How many times a handler has started, including this run. */
+  /** How many times a handler may have started, including this run. A crash also counts for a prefetched job. */
   readonly attempts: number
   /**
    * If a schedule added the job: its scheduled time, in milliseconds since 1970. It is the same in each
@@ -674,7 +674,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    *
    * **An active job** has its handler interrupted, in whichever process that runs. The job stays active, with
    * `isCancelling`, until the handler has ended or its process has died. Then it is cancelled, whatever the handler has
-   * returned.
+   * returned. A job that this process has prefetched does not start. In another process, it may still start.
    *
    * **A job from SQL that the queue has refused** is removed, and leaves no cancelled job.
    *
