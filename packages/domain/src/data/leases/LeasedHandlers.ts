@@ -47,12 +47,12 @@ import {
 } from "./leasedRuns.ts"
 import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLost.ts"
 import { trackedEnd } from "./LocalWork.ts"
-import type { Prefetcher } from "./prefetchingSlots.ts"
 import { canGiveBackIn, type Reserver } from "./reservations.ts"
 import type { Unreadable } from "./schemaDigests.ts"
 import { runStoreWorker } from "./runStoreWorker.ts"
 import { type BatchSteps, SlotBatches } from "./SlotBatches.ts"
-import type { ItemWorker, SlotLeases } from "./workerSlots.ts"
+import type { Prefetcher, SlotLeases } from "./SlotLeases.ts"
+import type { ItemWorker } from "./workerSlots.ts"
 
 /** An item that was taken and must be acknowledged. */
 export interface LeasedItem {
@@ -335,7 +335,7 @@ export class LeasedHandlers<H extends LeasedItem> {
           Effect.suspend(() => batches.take(restore, previous)),
           (next) => {
             // This take may have waited, so its item is no sign of a backlog.
-            const alone = Effect.map(this.take(take, restore), (held) => ((held.mayPrefetch = false), held))
+            const alone = Effect.map(this.take(take, restore), (held) => Object.assign(held, { mayPrefetch: false }))
             if (next === undefined) return alone
             if (!isHeld(next)) return Effect.andThen(this.handleMissing(next), alone)
             if (!next.session.isLost()) return Effect.succeed(next)

@@ -9,21 +9,8 @@ import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Latch from "effect/Latch"
 import { maxPrefetchBatch, Prefetch, type Prefetchable } from "./Prefetch.ts"
+import type { Prefetcher, SlotLeases } from "./SlotLeases.ts"
 import type { Capacity } from "./workerLifecycle.ts"
-import type { SlotLeases } from "./workerSlots.ts"
-
-/** How the slots of a collection prefetch. */
-export interface Prefetcher<H> {
-  /** The store or the connection, and the name of the collection (`revokePrefetched`). */
-  readonly owner: object
-  readonly name: string
-  /** Takes up to `count` pieces of work, together with the ends that are due. It waits for none. */
-  readonly take: (count: number) => Effect.Effect<ReadonlyArray<H>, never, any>
-  /** Undoes takes, and waits until that has committed. */
-  readonly giveBack: (work: ReadonlyArray<H>) => Effect.Effect<unknown, never, any>
-  /** Limits for how long a worker that stops waits for that. */
-  readonly grace: { readonly waitUnlessDown: (wait: Effect.Effect<unknown>) => Effect.Effect<unknown> }
-}
 
 /** `stop` must run after the slots have ended. It gives back what is held. */
 export const prefetchingSlots = <H extends Prefetchable, B>(
@@ -77,8 +64,12 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
       changed.closeUnsafe()
       return Effect.flatMap(restore(changed.await), () => next(restore, previous))
     })
+  const started = (held: H): H => {
+    prefetch.noteStart()
+    return held
+  }
   return {
-    take: (restore, previous) => Effect.map(next(restore, previous), (held) => (prefetch.noteStart(), held)),
+    take: (restore, previous) => Effect.map(next(restore, previous), started),
     end: (held, exit) =>
       Effect.suspend(() => {
         prefetch.noteEnd(held)

@@ -7,7 +7,8 @@ import { refuseWorkerInTransaction } from "../../stm/context/onlyOutside.ts"
 import { storeIn, type StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import { type LocalWork, localWork } from "./LocalWork.ts"
-import { type ItemWorker, runItemWorker, type SlotLeases } from "./workerSlots.ts"
+import type { SlotLeases } from "./SlotLeases.ts"
+import { type ItemWorker, runItemWorker } from "./workerSlots.ts"
 
 /**
  * In a tenant, a slot takes only while the tenant allows that. Each take keeps the tenant open until its next check, so

@@ -6,7 +6,6 @@
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
 import { isOutage } from "../../backend/errors.ts"
@@ -19,31 +18,12 @@ import { deliveryAnnotations, type NamedDelivery } from "./asHandler.ts"
 import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 import { inHandlerSpan, logHandlerFailure } from "./observeHandler.ts"
 import type { Prefetchable } from "./Prefetch.ts"
-import { type Prefetcher, prefetchingSlots } from "./prefetchingSlots.ts"
+import { prefetchingSlots } from "./prefetchingSlots.ts"
+import type { SlotLeases } from "./SlotLeases.ts"
 import { type Lifecycle, type RunningHandlers, runUntilStopped } from "./workerLifecycle.ts"
 
 interface Held extends Prefetchable {
   readonly session: HolderSession
-}
-
-/** How a slot gets its work, and ends its leases. */
-export interface SlotLeases<H, B> {
-  /**
-   * Waits for one piece of work. It runs uninterruptibly, and wraps its waits in `restore`. If it fails or is
-   * interrupted, it has taken nothing. `previous` is the slot's last work, whose `end` has begun in this turn of the
-   * event loop. So both can share a transaction.
-   */
-  readonly take: (
-    restore: <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.Effect<A, E, R>,
-    previous: H | undefined
-  ) => Effect.Effect<H, StoreError, any>
-  /**
-   * Acknowledges or requeues the work, unless its handler has called `done`. An interruption means that the worker has
-   * stopped, and costs no delivery. If the store does not respond, this continues in the background.
-   */
-  readonly end: (held: H, exit: Exit.Exit<B, unknown>) => Effect.Effect<unknown, never, any>
-  /** Returns how to prefetch after work that has `mayPrefetch`. */
-  readonly prefetcherOf?: ((last: H) => Prefetcher<H>) | undefined
 }
 
 export interface SlotHandler<H, B> {

@@ -402,6 +402,39 @@ const runClientWorker = <A, B>(
   })
 }
 
+const remoteRunOf = <A, B>({ name, send }: Stub<JobsTable<A, B>>, lease: HeldLease<Taken<A>, B>): RemoteRun<B, any> => {
+  const { item, session } = lease
+  const id = lease.grant.lease
+  const orFailIfLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
+    Effect.flatMap(lease.call(step, false), (isStillLeased) =>
+      isStillLeased ? Effect.void : Effect.fail(leaseLost(name, item.id))
+    )
+  return {
+    queue: name,
+    id: item.id,
+    idempotencyKey: item.idempotencyKey,
+    name: item.name,
+    attempts: item.attempts,
+    scheduledMillis: item.scheduledMillis,
+    lease: { session: session.id, id },
+    complete: (...[result]: ReadonlyArray<any>) => orFailIfLost(send("complete", { id, result })),
+    // Most handlers use neither, so their calls are built only when they run.
+    check: Effect.suspend(() => orFailIfLost(send("check", { id }))),
+    checkpoint: Effect.suspend(() =>
+      Effect.flatMap(lease.call(send("checkpoint", { id }), Option.none()), (found) =>
+        Effect.fromOption(found, () => leaseLost(name, item.id))
+      )
+    ),
+    saveCheckpoint: (checkpoint) => orFailIfLost(send("saveCheckpoint", { id, checkpoint })),
+    progress: (progress) => orFailIfLost(send("progress", { id, progress })),
+    postpone: (delay) =>
+      Effect.flatMap(inMillis("A delay", delay), (delayMillis) =>
+        Effect.map(orFailIfLost(send("postpone", { id, delayMillis })), () => void (item.isPostponed = true))
+      ),
+    [attemptKey as symbol]: { attempt: () => Effect.sync(() => attemptOf(name, lease)) }
+  }
+}
+
 const workersOf = <A, B>(
   stub: Stub<JobsTable<A, B>>,
   schemas: CollectionSchemas
@@ -414,38 +447,8 @@ const workersOf = <A, B>(
     outsideRemoteLocks(session.run(send("cancellations", { seen })))
   )
   const withRun = <C, E, R>(handler: LeaseHandler<A, B, C, E, R>, lease: HeldLease<Taken<A>, B>) => {
-    const { item, session } = lease
-    const id = lease.grant.lease
-    const orFailIfLost = (step: Effect.Effect<boolean, StoreError, Remote>) =>
-      Effect.flatMap(lease.call(step, false), (isStillLeased) =>
-        isStillLeased ? Effect.void : Effect.fail(leaseLost(name, item.id))
-      )
-    const handled = () =>
-      handler(lease, {
-        queue: name,
-        id: item.id,
-        idempotencyKey: item.idempotencyKey,
-        name: item.name,
-        attempts: item.attempts,
-        scheduledMillis: item.scheduledMillis,
-        lease: { session: session.id, id },
-        complete: (...[result]: ReadonlyArray<any>) => orFailIfLost(send("complete", { id, result })),
-        // Most handlers use neither, so their calls are built only when they run.
-        check: Effect.suspend(() => orFailIfLost(send("check", { id }))),
-        checkpoint: Effect.suspend(() =>
-          Effect.flatMap(lease.call(send("checkpoint", { id }), Option.none()), (found) =>
-            Effect.fromOption(found, () => leaseLost(name, item.id))
-          )
-        ),
-        saveCheckpoint: (checkpoint) => orFailIfLost(send("saveCheckpoint", { id, checkpoint })),
-        progress: (progress) => orFailIfLost(send("progress", { id, progress })),
-        postpone: (delay) =>
-          Effect.flatMap(inMillis("A delay", delay), (delayMillis) =>
-            Effect.map(orFailIfLost(send("postpone", { id, delayMillis })), () => void (item.isPostponed = true))
-          ),
-        [attemptKey as symbol]: { attempt: () => Effect.sync(() => attemptOf(name, lease)) }
-      })
-    return observer.observe(item, Effect.suspend(handled), item)
+    const handled = Effect.suspend(() => handler(lease, remoteRunOf(stub, lease)))
+    return observer.observe(lease.item, handled, lease.item)
   }
   const work = <R>(handler: LeaseHandler<A, B, B, unknown, R>, options?: WorkerOptions) =>
     runClientWorker(stub, calls, options, {

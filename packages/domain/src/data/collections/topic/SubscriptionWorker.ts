@@ -26,7 +26,8 @@ import { endRegion, type Region } from "../../../stm/interop/asyncContext.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 import { type GraceOptions, retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { logOnFailure } from "../../leases/workerLifecycle.ts"
-import type { ItemWorker, SlotLeases } from "../../leases/workerSlots.ts"
+import type { SlotLeases } from "../../leases/SlotLeases.ts"
+import type { ItemWorker } from "../../leases/workerSlots.ts"
 import { idOf, noMessage } from "./messageIds.ts"
 
 type Call<A> = Effect.Effect<A, StoreError, any>
