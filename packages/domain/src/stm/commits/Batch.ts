@@ -15,6 +15,7 @@ import type { Version } from "../../core/commits/Version.ts"
 import type { StoreClient } from "../client/StoreClient.ts"
 import { conflictOn } from "../kernel/AbortReason.ts"
 import { BatchFootprint } from "./BatchFootprint.ts"
+import { runAgain, splitReply } from "./joinedCommits.ts"
 import {
   isBatchRefused,
   type PendingCommit,
@@ -95,20 +96,38 @@ export class Batch {
     )
   }
 
+  /** Calls the store once. Returns a reply for each commit, also if these are one request (`joinedCommits.ts`). */
+  call(
+    { backend }: StoreClient,
+    requests: ReadonlyArray<CommitRequest>
+  ): Effect.Effect<ReadonlyArray<Reply>, StoreError> {
+    const called = backend.commit(requests)
+    return requests.length === this.commits.length ? called : this.splitResult(called)
+  }
+
+  private splitResult(called: Effect.Effect<ReadonlyArray<Reply>, StoreError>): typeof called {
+    return Effect.matchEffect(called, {
+      onSuccess: (replies) => Effect.succeed(replies.length === 1 ? splitReply(this.commits, replies[0]!) : []),
+      onFailure: (error) =>
+        isBatchRefused(error) ? Effect.succeed(splitReply(this.commits, runAgain)) : Effect.fail(error)
+    })
+  }
+
   /** Sends the batch again after its reply was lost, until every outcome is known or `commitGracePeriod` is over. */
   resend(engine: StoreClient, requests: ReadonlyArray<CommitRequest>): Effect.Effect<ReadonlyArray<CommitResponse>> {
-    const { backend, clock, options } = engine
+    const { clock, options } = engine
     const sinceNanos = clock.monotonicTimeNanosUnsafe()
     const isInTime = () => Number(clock.monotonicTimeNanosUnsafe() - sinceNanos) / 1e6 < options.commitGraceMillis
     const sendAfter = (backoffMillis: number): Effect.Effect<ReadonlyArray<CommitResponse>> =>
-      Effect.flatMap(Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(backend.commit(requests))), (exit) => {
-        if (Exit.isSuccess(exit) && exit.value.length === requests.length)
+      Effect.flatMap(Effect.andThen(Effect.sleep(backoffMillis), Effect.exit(this.call(engine, requests))), (exit) => {
+        if (Exit.isSuccess(exit) && exit.value.length === this.commits.length)
           return this.verifyRejections(engine, exit.value, isInTime)
         const error = Option.getOrUndefined(Exit.findErrorOption(exit))
+        // The first copy may have taken effect. `runAgain` makes `verifyRejections` ask for each outcome.
         if (error !== undefined && isBatchRefused(error))
           return this.verifyRejections(
             engine,
-            requests.map(() => refusedCopy),
+            this.commits.map(() => runAgain),
             isInTime
           )
         if (isInTime()) return sendAfter(nextBackoff(backoffMillis))
@@ -148,12 +167,6 @@ export class Batch {
 const hasTakenCells = (taken: Taken | undefined): boolean => taken?.some((moved) => moved.length > 0) === true
 
 const nextBackoff = (backoffMillis: number): number => Math.min(backoffMillis * 2, maxResendMillis)
-
-/**
- * A made-up reply for each commit of a batch that the store has refused as a whole when it was sent again. The first
- * copy of the batch may have taken effect. `TooOld` is used because it makes `verifyRejections` ask for each outcome.
- */
-const refusedCopy: Reply = { _tag: "TooOld", versionWatermark: 0, version: 0 }
 
 /** The response for a commit that was sent, and whose outcome has not arrived. `exit` says why. */
 export const unknownOutcome = (

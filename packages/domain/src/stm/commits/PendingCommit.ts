@@ -80,6 +80,8 @@ export class PendingCommit {
   /** Monotonic time at which its batch was sent, in milliseconds. */
   sentMillis: number | undefined = undefined
   durability: Durability | undefined = undefined
+  /** Whether it may share a request with other commits (`joinedCommits.ts`). */
+  isJoinable = false
   /** What the request tells the store about turns on hot keys (`CommitRequest`). */
   turn: CommitRequest["turn"] = undefined
   turnNumber: number | undefined = undefined

@@ -42,6 +42,8 @@ export interface OperationSpec<A> {
    * durability counts.
    */
   readonly durability: Durability | undefined
+  /** See `Operation.joinable`. */
+  readonly isJoinable?: boolean
 }
 
 /** An operation as an effect, which `Operation.ts` makes. */

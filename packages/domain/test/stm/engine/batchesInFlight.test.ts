@@ -15,6 +15,8 @@ import * as StoreError from "../../../src/backend/StoreError.ts"
 import type { Limits } from "../../../src/core/commits/Limits.ts"
 import { Value } from "../../../src/core/values/Value.ts"
 import type { TxView } from "../../../src/stm/kernel/TxView.ts"
+import { joinable } from "../../../src/stm/operations/Operation.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
 import * as FarStore from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { number, raw, toNumber } from "../support.ts"
@@ -271,6 +273,93 @@ describe("a batch that is overtaken by the next one", () => {
       expect(speculativeReads.mayHaveChanged({ start: "a", end: "b" }, 1, -1)).toBe(true)
       expect(speculativeReads.positionAt(1)).toBe(-1)
       expect(engine.lastVersion).toBe(2)
+    }))
+})
+
+describe("joinable commits of one batch", () => {
+  const job =
+    (key: string, more: Body = () => {}): Body =>
+    (tx) => {
+      tx.get("schema")
+      tx.set(key, one)
+      tx.add("count", 1)
+      tx.take("idle", 1)
+      more(tx)
+    }
+  const jobs = [job("j1"), job("j2"), job("j3")]
+  const state = raw.run((tx) => ({
+    count: tx.counter("count"),
+    keys: tx.range({ start: "i", end: "k" }).map(({ key }) => key)
+  }))
+  /** The first call of `commit` stores four idle workers. Then the bodies run together. */
+  const runAll = Effect.fnUntraced(function* (bodies: ReadonlyArray<Body>, setup?: Setup, mayJoin?: false) {
+    const process = yield* open(setup)
+    yield* process.run(raw.run((tx) => [1, 2, 3, 4].map((i) => tx.set(`idle${i}`, one))))
+    yield* process.run(state)
+    const exits = yield* process.run(
+      Effect.forEach(bodies, (body) => Effect.exit(mayJoin === false ? raw.run(body) : joinable(raw.run(body))), {
+        concurrency: "unbounded"
+      })
+    )
+    const sizes = process.calls.slice(1).map(([, size]) => size)
+    const stored = yield* (yield* FarStore.openProcess(process.server)).run(state)
+    expect(yield* process.run(state)).toEqual(stored)
+    return { ...stored, sizes, succeeded: exits.map(Exit.isSuccess) }
+  })
+  const all = { count: 3, keys: ["idle4", "j1", "j2", "j3"], succeeded: [true, true, true] }
+
+  it("are one request, with the effects of all", () =>
+    simulate(function* () {
+      expect(yield* runAll(jobs)).toEqual({ ...all, sizes: [1] })
+      expect(yield* runAll(jobs, {}, false)).toEqual({ ...all, sizes: [3] })
+    }))
+
+  it.each<[string, Body]>([
+    ["reads another key", (tx) => tx.get("other")],
+    ["reads a range", (tx) => tx.range({ start: "x", end: "y" })],
+    ["appends", (tx) => tx.append("x", 0, "", one)],
+    ["takes twice", (tx) => tx.take("x", 1)]
+  ])("stay apart if one %s", (_, more) =>
+    simulate(function* () {
+      const bodies = [job("j1"), job("j2", more), job("j3")]
+      const { sizes, ...rest } = yield* runAll(bodies)
+      expect(rest).toEqual(all)
+      expect(sizes.reduce((a, b) => a + b)).toBe(3)
+    })
+  )
+
+  it("stay apart if a transaction has read the state between them", () =>
+    simulate(function* () {
+      const process = yield* open()
+      const start = <A>(run: Effect.Effect<A, unknown, any>) =>
+        Effect.forkChild(process.run(run), { startImmediately: true })
+      const adds = (...keys: Array<string>) => Effect.forEach(keys, (key) => start(joinable(raw.run(set(key)))))
+      yield* Fiber.joinAll(yield* adds("j1", "j2", "j3"))
+      const first = yield* adds("j4")
+      yield* start(Tx.transact(Effect.andThen(raw.run(copy("j4", "copy")), Effect.never)))
+      yield* Fiber.joinAll([...first, ...(yield* adds("j5"))])
+      yield* Fiber.joinAll(yield* adds("j6", "j7"))
+      expect(process.calls.slice(-2).map(([, size]) => size)).toEqual([2, 1])
+    }))
+
+  it("take effect once if the reply is lost", () =>
+    simulate(function* () {
+      const routes = { 2: (call: Call) => Effect.andThen(call, failsWith(lost)()) }
+      expect(yield* runAll(jobs, { routes })).toEqual({ ...all, sizes: [1, 1] })
+    }))
+
+  it("run again apart if the store refuses their batch", () =>
+    simulate(function* () {
+      expect(yield* runAll(jobs, { routes: { 2: failsWith(corrupted) } })).toEqual({ ...all, sizes: [1, 3] })
+    }))
+
+  it("don't fail with one that the store refuses", () =>
+    simulate(function* () {
+      const overflows = job("j2", (tx) => tx.add("full", Number.MAX_SAFE_INTEGER))
+      const fills = job("j1", (tx) => tx.add("full", 1))
+      const { keys, succeeded } = yield* runAll([fills, overflows, job("j3")])
+      expect(succeeded).toEqual([true, false, true])
+      expect(keys).toEqual(["idle3", "idle4", "j1", "j3"])
     }))
 })
 

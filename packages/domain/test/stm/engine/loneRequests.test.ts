@@ -200,7 +200,8 @@ describe("16 callers", () => {
       const far = FarStore.remote(MemoryBackend.make())
       const { run, stats } = yield* FarStore.openProcess({ ...far, capabilities: { ...far.capabilities, durability } })
       const burst = run(Effect.replicateEffect(request, 16, concurrently))
-      yield* Effect.replicateEffect(burst, 6)
+      // Halving needs 32 versions without a commit of others, and a burst of adds makes only one.
+      yield* Effect.replicateEffect(burst, 34)
       const { batches } = stats
       yield* run(Effect.replicateEffect(Effect.replicateEffect(request, 20), 16, concurrently))
       expect(Math.round((16 * 20) / (stats.batches - batches))).toBe(expected)

@@ -6,6 +6,7 @@ import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Logger from "effect/Logger"
+import * as Option from "effect/Option"
 import * as Scheduler from "effect/Scheduler"
 import * as Schema from "effect/Schema"
 import { expect, it } from "vitest"
@@ -63,6 +64,24 @@ const dispatchesOf = (fill: Effect.Effect<unknown, StoreError, Store>, concurren
     Effect.runPromise
   )
 }
+
+it("concurrent adds share one commit, and keep their order", async () => {
+  const program = Effect.gen(function* () {
+    const server = MemoryBackend.make()
+    const { run } = yield* FarStore.openProcess(
+      FarStore.uncached(server, { there: Effect.void, back: Effect.sleep(1) })
+    )
+    const version = Effect.map(server.read({ keys: [], ranges: [] }), (reply) => reply.version)
+    const addAll = (from: number) => run(Effect.forEach(upTo(6), (i) => jobs.add(from + i), { concurrency: 6 }))
+    yield* addAll(0)
+    const before = yield* version
+    yield* addAll(6)
+    expect((yield* version) - before).toBe(1)
+    expect((yield* run(jobs.list("waiting"))).map(({ value }) => Option.getOrThrow(value))).toEqual(upTo(12))
+    expect((yield* run(jobs.counts)).waiting).toBe(12)
+  })
+  await new Sim().run(Effect.orDie(Effect.scoped(program)))
+})
 
 it("a dispatch of plain jobs reads nothing, and deletes one cell for each", async () => {
   const dispatches = await dispatchesOf(jobs.addMany(upTo(96).map((value) => ({ value }))))
