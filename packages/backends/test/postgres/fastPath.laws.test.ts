@@ -14,6 +14,8 @@ import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
+import { assumptions } from "../../src/internal/postgres/fastPath/Changes.ts"
+import { changesSql } from "../../src/internal/postgres/fastPath/changesSql.ts"
 import { CircuitBreaker, MakeCircuitBreaker } from "../../src/internal/postgres/fastPath/CircuitBreaker.ts"
 import { type DriverConnection, senderOf } from "../../src/internal/postgres/withSql/JointConnection.ts"
 import { storeInDatabase } from "../../src/internal/postgres/withSql/StoreInDatabase.ts"
@@ -95,10 +97,23 @@ class Requests {
     const parts = Array.from({ length: prng.between(1, 3) }, (_, i) =>
       prng.chance(0.08) ? seedWrites() : this.parts(client, i)
     )
-    const batch = batchOf(client, parts)
+    const batch = batchOf(client, prng.chance(0.3) ? this.chained(parts) : parts)
     // As with `PostgresTx`, whose requests don't wait for each other.
     const unresolved = this.prng.pick([0, 0, 1, 4])
     return batch.map((each) => ({ ...each, resolvedBelow: Math.max(each.resolvedBelow - unresolved, 0) }))
+  }
+
+  /** Lets each request read and write a key of an earlier one. */
+  private chained(parts: ReadonlyArray<RequestFields>): ReadonlyArray<RequestFields> {
+    const { prng } = this
+    const key = this.key()
+    return parts.map((each, i) => {
+      const after = prng.chance(0.9) ? i - 1 : 0
+      const reads = [...(each.reads ?? []), ...(i > 0 && prng.chance(0.7) ? [{ key, version: 0, after }] : [])]
+      const count: Array<Write> = prng.chance(0.3) ? [{ _tag: "Count", key: "size", delta: 0, length: 1 }] : []
+      const write: Write = prng.chance(0.1) ? { _tag: "Delete", key } : this.set(key)
+      return { ...each, reads, writes: [...each.writes, ...count, write] }
+    })
   }
 
   private parts(client: Client, index: number): RequestFields {
@@ -347,6 +362,26 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
       assert.deepStrictEqual(yield* take, ["q1"])
       assert.deepStrictEqual(spy.tries(), { succeeded: 2, failed: 0 })
     })
+  )
+
+  it.live.each([1, 2])(
+    "requests that build on each other have a version each, with the SQL of revision %i",
+    (revision) =>
+      Effect.gen(function* () {
+        const spy = fastPathSpy()
+        const { schema } = fresh()
+        const client = yield* spy.open(url(), { schema })
+        const earlier = changesSql(`"${schema}"`).replace(`when ${assumptions.setBefore} then true`, "")
+        if (revision === 1) yield* ask(server(), earlier)
+        yield* client.store.commit(batchOf(client, [increment]))
+        const version = yield* client.version
+        spy.keepEnabled()
+        const after = (index: number) => ({ reads: [{ key: "a", version: 0, after: index }] })
+        const parts = [set("a", "1"), { ...set("a", "2"), ...after(0) }, { ...set("a", "3"), ...after(1) }]
+        yield* client.store.commit(batchOf(client, parts))
+        assert.deepStrictEqual([yield* client.get("a"), yield* client.version], ["3", version + 3])
+        assert.deepStrictEqual(spy.tries(), { succeeded: revision - 1, failed: 2 - revision })
+      })
   )
 
   it.live("evicts no outcome that its client has not received", () =>

@@ -2,7 +2,8 @@
  * Lists the changes of a simple batch, as the arguments of the procedure `commit_changes`. That procedure is the *fast
  * path* of a commit, which `PostgresStore.ts` tries before the general `commit_batch`. Pure.
  *
- * In a simple batch, no request depends on another, so the server can check and store all of them together.
+ * In a simple batch, a request depends on others only for the values that they set. All requests commit or none does,
+ * so the server can check and store them together.
  * `test/postgres/fastPath.laws.test.ts` compares the result with that of `core/commits/Apply.ts`.
  */
 import type { ReadCache } from "@weft/domain/unstable"
@@ -18,7 +19,8 @@ import { noTakes, takeParameters, Takes } from "./Takes.ts"
 
 /**
  * The numbers that describe a change of a counter: the index of the change, the index of the previous change of the
- * same counter (or 0), the amount, and whether it is an `Add` (1) or a `Count` (0).
+ * same counter (or 0), the amount, and whether it is an `Add` (1) or a `Count` (0). A key that is set again has such
+ * numbers, too, of which only the first two count.
  */
 export const additionFields = ["change", "previous", "delta", "isAdd"] as const
 
@@ -30,7 +32,7 @@ export const changeParameters = Object.entries({
   resolved_below: "bigint",
   min_base: "bigint",
   max_base: "bigint",
-  // The key of each change, and then the keys that are only read. A counter is named at its first change.
+  // The key of each change, and then the keys that are only read. A key is named only at its first change.
   named_keys: "bytea[]",
   assumed_versions: "bigint[]",
   change_requests: "int[]",
@@ -39,8 +41,11 @@ export const changeParameters = Object.entries({
   ...takeParameters
 })
 
-/** Values of `assumed_versions` besides a real version: the key must be absent, must be present, or is not checked. */
-export const assumptions = { absent: 0, present: -1, nothing: -2 } as const
+/**
+ * Values of `assumed_versions` besides a real version: the key must be absent, must be present, or is not checked.
+ * `setBefore` is not checked either. Before revision 2 the procedure can't set a key twice, and this makes it give up.
+ */
+export const assumptions = { absent: 0, present: -1, nothing: -2, setBefore: -3 } as const
 
 /** What a process has cached of its store. The server validates each assumption that is based on it. */
 export interface Knowledge {
@@ -53,7 +58,8 @@ export interface Knowledge {
  * - Its requests have consecutive ids of one client. Each sets, deletes or adds at least one key, and the read cache
  *   shows no conflict for any.
  * - They read no range. They only set, delete, add, count and take.
- * - None reads or writes a key that was written before in the batch, except to add to it again.
+ * - None reads or writes a key that was written before in the batch, except to add to it again, or to read or set what
+ *   an earlier request has set.
  * - None uses a key that may be the source or the target of a take.
  *
  * Cost: O(batch).
@@ -110,8 +116,8 @@ class ChangeList {
   private readonly keys: Array<Key | undefined> = []
   private readonly requests: Array<number> = []
   private readonly values: Array<Value | undefined> = []
-  /** The keys that are set or deleted. */
-  private readonly written = new Set<Key>()
+  /** The last change of each key that is set or deleted. */
+  private readonly written = new Map<Key, number>()
   /** The last change of each counter. */
   private readonly counters = new Map<Key, number>()
   private readonly additions: Array<number> = []
@@ -145,9 +151,11 @@ class ChangeList {
   params(large: LargeValues): ReadonlyArray<unknown> {
     const { assumed } = this
     const named = this.namedKeys()
+    const assumptionOf = (key: Key | undefined, i: number) =>
+      key !== undefined ? assumed.get(key) : this.values[i] && assumptions.setBefore
     return [
       named.map((key) => (key === undefined ? null : bytesOf(key))),
-      arrayText(named.map((key) => (key === undefined ? undefined : assumed.get(key)) ?? assumptions.nothing)),
+      arrayText(named.map((key, i) => assumptionOf(key, i) ?? assumptions.nothing)),
       arrayText(this.requests),
       this.values.map((value) => (value === undefined ? null : large.store(value))),
       arrayText(this.additions),
@@ -162,10 +170,11 @@ class ChangeList {
   }
 
   private read({ after, key, version }: ReadCheck): boolean {
+    if (after !== undefined) return this.setterOf(key) === after + 1
     const cell = this.knowledge.cache.cell(key)
     const known = this.assumed.get(key) ?? (cell === "unknown" ? version : (cell?.version ?? 0))
     this.assumed.set(key, version)
-    return after === undefined && !this.isChanged(key) && known === version && isVersion(version)
+    return !this.isChanged(key) && known === version && isVersion(version)
   }
 
   private write(writes: ReadonlyArray<Write>, index: number): boolean {
@@ -194,6 +203,7 @@ class ChangeList {
    * key, the guess is that it is new, unless the `Count` is for deletions (`delta` is negative).
    */
   private assumeAbsent(key: Key, { delta }: Count): boolean {
+    if (this.written.has(key)) return false
     if (!this.assumed.has(key)) {
       const cell = this.knowledge.cache.cell(key)
       const isAbsent = cell === "unknown" ? delta >= 0 : cell === undefined
@@ -203,10 +213,19 @@ class ChangeList {
   }
 
   private put(key: Key, value: Value | undefined): boolean {
-    if (this.isChanged(key)) return false
-    this.written.add(key)
-    this.change(key, value)
+    const previous = this.written.get(key)
+    const maySetAgain = value !== undefined && (this.setterOf(key) ?? Infinity) < this.requestNumber
+    if (this.isChanged(key) && !maySetAgain) return false
+    const change = this.change(previous === undefined ? key : undefined, value)
+    this.written.set(key, change)
+    if (previous !== undefined) this.additions.push(change, previous, 0, 0)
     return true
+  }
+
+  /** The number of the request that has made the last change of a key, if that change has set it. */
+  private setterOf(key: Key): number | undefined {
+    const change = this.written.get(key)
+    return change && this.values[change - 1] && this.requests[change - 1]
   }
 
   private add({ _tag, key }: Add | Count, delta: number): boolean {

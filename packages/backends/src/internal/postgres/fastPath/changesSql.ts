@@ -43,7 +43,8 @@ const loadCells = (schema: string): string => `
   select array_agg(coalesce(c.version, 0)) filter (where k.request > 0), array_agg(c.value) filter (where k.request > 0),
     array_agg(c.ctid) filter (where k.request > 0), array_agg(head.version + k.request) filter (where k.request > 0),
     bool_and(case k.assumed
-      when ${assumptions.nothing} then true when ${assumptions.present} then c.version is not null
+      when ${assumptions.nothing} then true when ${assumptions.setBefore} then true
+      when ${assumptions.present} then c.version is not null
       else k.assumed = coalesce(c.version, 0) end),
     count(*) filter (where k.request > 0 and c.version is null and k.value is null)
   into old_versions, old_values, cell_rows, change_versions, is_simple, empty_changes
@@ -65,19 +66,18 @@ const checkTurns = (schema: string): string => `
   end if;`
 
 /**
- * Fills in the changes of counters. Gives up if a cell is not a counter, or a sum is too large. `commit_batch` then
- * refuses that request.
+ * Fills in the changes of counters, and of keys that are set again. Gives up if a cell is not a counter, or a sum is too
+ * large. `commit_batch` then refuses that request.
  */
 const addToCounters = `
   for addition_at in 1 .. cardinality(additions) by ${additionFields.length} loop
     change := ${addition.change};
     previous := ${addition.previous};
     -- The new value of a counter was still null when loadCells ran, so it has counted an absent one as an empty change.
-    if old_values[change] is null then
+    if old_values[change] is null and new_values[change] is null then
       empty_changes := empty_changes - 1;
     end if;
-    -- If the batch has changed this counter before, go on from that change. Only the last change is written to the
-    -- table.
+    -- If the batch has changed this key before, go on from that change. Only the last change is written to the table.
     if previous > 0 then
       counter := counters[previous];
       change_keys[change] := change_keys[previous];
@@ -85,6 +85,7 @@ const addToCounters = `
       old_values[change] := new_values[previous];
       cell_rows[change] := cell_rows[previous];
       cell_rows[previous] := ${supersededRow};
+      continue when new_values[change] is not null;
     elsif ${isNotCounter("old_values[change]")} then
       return;
     else${readCounter("old_values[change]")}
@@ -213,8 +214,12 @@ const saveChanges = (schema: string): string => `
   end if;
   commit_clients := array_fill(client_name, array[cardinality(commit_sequences)]);`
 
+const remainingValues = `array(
+        select c.value from unnest(new_values, cell_rows) c(value, address) where c.address is distinct from ${supersededRow}
+      )`
+
 export const changesSql = (schema: string): string => `
--- Stores a batch whose requests do not depend on each other. It succeeds only if each request is committed at a version
+-- Stores a batch whose changes the process has listed. It succeeds only if each request is committed at a version
 -- of its own, so it leaves the result replies null. In any other case it writes nothing and returns no version, and the
 -- process then calls commit_batch.
 create or replace procedure ${schema}.commit_changes(
@@ -242,6 +247,6 @@ declare${syncVariables(schema)}
 begin${beginBatch(schema)}${checkBases}${loadCells(schema)}${checkTurns(schema)}${addToCounters}
   if takes is not null then${takeCells(schema)}
   end if;${sortChanges}${saveClient(schema)}
-  ${saveChanges(schema)}${appendToLog(schema, "new_values")}${resolveTakenValues(schema)}${endBatch(schema)}
+  ${saveChanges(schema)}${appendToLog(schema, remainingValues)}${resolveTakenValues(schema)}${endBatch(schema)}
 end $$;
 `
