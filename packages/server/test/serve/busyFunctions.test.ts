@@ -34,7 +34,7 @@ const concurrently = (call: Calls, count: number): Calls => Effect.replicateEffe
 const inTurn = (...calls: ReadonlyArray<Calls>): Calls => Effect.all(calls)
 
 /** Returns the counts of `measured`. The store reads immediately, and takes time to commit, as a file does. */
-const countsOf = (before: Calls, measured: Calls, taskMillis?: number) =>
+const countsOf = (before: Calls, measured: Calls, taskMillis?: number, batches = "none") =>
   withApi(
     api,
     function* ({ connect, serve }) {
@@ -54,13 +54,17 @@ const countsOf = (before: Calls, measured: Calls, taskMillis?: number) =>
       yield* use(measured)
       return { ...counts }
     },
-    { taskMillis }
+    { taskMillis, state: (heard) => heard && { ...heard, batches } }
   )
 
 const burst = concurrently(add, 64)
 
 it("bursts of calls on one key run once", async () => {
   expect((await countsOf(burst, inTurn(burst, burst, burst))).runs).toBe(3 * 64)
+})
+
+it("bursts of calls on one key run once in groups, too", async () => {
+  expect((await countsOf(inTurn(burst, burst), inTurn(burst, burst), undefined, "all")).runs).toBe(2 * 64)
 })
 
 it("a lone call of another function between two bursts makes no call run again", async () => {

@@ -32,7 +32,7 @@ const firstChunkKeyOf = (key: string): string => key.replace(/\.\d+$/, "")
  * call, unless the entry is for an idempotency key. For equal numbers the shorter text is the later one, because an
  * entry then only shrinks: when a mutation stops waiting, or the items that the call took are requeued.
  */
-const rankOf = (text: string, expiryMillis = 0) => [Number(/^\d+ /.exec(text) ?? 0), expiryMillis, -text.length]
+const rankOf = (text: string, expiryMillis = 0) => [Number(/^[\d.]+ /.exec(text) ?? 0), expiryMillis, -text.length]
 
 const ranksHigher = (a: ReadonlyArray<number>, b: ReadonlyArray<number>): boolean =>
   (a.map((part, i) => part - b[i]!).find((difference) => difference !== 0) ?? 0) > 0

@@ -22,6 +22,8 @@ export interface TransactOptions {
   readonly definition?: Readonly<Record<"around" | "aroundUnmasked", Wrapper>> | undefined
   /** The label is Weft's own, not the user's. */
   readonly isOwn?: boolean | undefined
+  /** The name of its span, if that is not its label. */
+  readonly spanName?: string | undefined
   /** The body only repeats one operation, until that operation has a result. */
   readonly isOneOperation?: true | undefined
   /** The transaction has priority over all keys, from its first attempt on. */

@@ -27,6 +27,7 @@ interface Engine {
 }
 
 type CallsOf = (cause: Cause.Cause<unknown> | undefined) => number
+type CauseOf = (index: number) => Cause.Cause<unknown> | undefined
 
 export class CountedCall implements Participant, OpenCall {
   static readonly is = typeId(this, "CountedCall")
@@ -42,6 +43,7 @@ export class CountedCall implements Participant, OpenCall {
   beganMillis = 0
   /** See `countAsCalls`. */
   declare callsOf: CallsOf | undefined
+  declare causeOf: CauseOf | undefined
 
   constructor({ clock }: Engine, transaction: RunningTransaction, tally: Tally, timeWeight: number) {
     this.tally = tally
@@ -72,15 +74,22 @@ export class CountedCall implements Participant, OpenCall {
     if (exit._tag === "Failure" && Cause.hasInterruptsOnly(exit.cause)) return
     const cause = exit._tag === "Failure" ? exit.cause : undefined
     const calls = this.callsOf?.(cause) ?? 1
-    for (let i = 0; i < calls; i++) tally.call(cause, this.transaction.roundTrips)
+    for (let i = 0; i < calls; i++) tally.call(cause ?? this.causeOf?.(i), this.transaction.roundTrips)
     if (isRunning) tally.time(monotonicMillis(this.clock) - this.beganMillis, this.timeWeight * calls)
   }
 }
 
-/** Counts a named transaction as several calls, or as none. `callsOf` gets the cause if the transaction has failed. */
-export const countAsCalls = ({ transaction }: { readonly transaction: RunningTransaction }, callsOf: CallsOf): void => {
+/**
+ * Counts a named transaction as several calls, or as none. `callsOf` gets the cause if the transaction has failed. If it
+ * has succeeded, `causeOf` tells which of the calls have failed.
+ */
+export const countAsCalls = (
+  { transaction }: { readonly transaction: RunningTransaction },
+  callsOf: CallsOf,
+  causeOf?: CauseOf
+): void => {
   const counted = transaction.find(CountedCall.is)
-  if (counted !== undefined) counted.callsOf = callsOf
+  if (counted !== undefined) Object.assign(counted, { callsOf, causeOf })
 }
 
 /** Returns the counters of a transaction that the user has named, or `undefined` for any other. */

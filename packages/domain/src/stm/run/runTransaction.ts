@@ -66,7 +66,7 @@ export const transact = (self: AnyEffect, store: StoreKey<any>, options: Transac
       // Without a tracer no span is made, because a span costs more than a transaction in memory.
       if (label === undefined || !isTraced(fiber)) return start(self, engine, fiber, options)
       const spanOptions = { attributes: { "weft.store": store.key }, captureStackTrace: false }
-      return withRedactedSpan(startLazily(self, engine, options), label, spanOptions)
+      return withRedactedSpan(startLazily(self, engine, options), options.spanName ?? label, spanOptions)
     }
     if (attempt.engine !== engine)
       return inOtherEngine(

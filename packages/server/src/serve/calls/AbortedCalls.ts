@@ -14,7 +14,8 @@
  * 3. The withdrawal of call 7 arrives, and says that the client has sent no copy that may still run elsewhere. So it
  *    has nothing left to prevent. `withdrawOr` forgets the call, and responds with `Withdrawn` without a commit.
  *
- * The commit is always safe. So a call that is not remembered, for whatever reason, only costs that commit.
+ * The commit is always safe. So a call that is not remembered, for whatever reason, only costs that commit. A group
+ * is never remembered, because its interruption does not show whether a commit of one of its subgroups may still land.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

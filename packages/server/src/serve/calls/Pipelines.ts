@@ -28,8 +28,8 @@ const willBeRetried = (error: unknown): boolean => {
 }
 
 const retryReasonOf = (call: PipelinedCall, exit: Exit.Exit<unknown, unknown>): RetryReason | undefined => {
+  if (call.isFailureDropped || call.isIncomplete) return "unconfirmed"
   if (Exit.isSuccess(exit)) return undefined
-  if (call.isFailureDropped) return "unconfirmed"
   const error = Option.getOrUndefined(Exit.findErrorOption(exit))
   // The client retries the calls of a refused batch one by one.
   return isUnconfirmed(error) || isBatchRefused(error) ? "unconfirmed" : willBeRetried(error) ? "store" : undefined

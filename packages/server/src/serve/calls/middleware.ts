@@ -247,7 +247,7 @@ export const guards = (limits: WorkLimits): Guards => {
         const onDroppedFailure = call.pipelined && (() => void (call.pipelined!.isFailureDropped = true))
         const response = withoutDefects(name, respondWhenRead(admitted, isRepeatable, onDroppedFailure))
         if (withdraws) return aborted.withdrawOr(call, response)
-        return mayBeWithdrawn ? aborted.watch(call, response, () => isUnderLoad) : response
+        return mayBeWithdrawn ? aborted.watch(call, response, () => isUnderLoad && !target?.sizeOf) : response
       }
       return (payload, call) => {
         const { client, headers, remoteParentSpan } = call

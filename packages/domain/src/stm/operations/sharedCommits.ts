@@ -1,0 +1,31 @@
+/** Decides whether a branch can stand for a transaction of its own, although it commits with the branches before it. */
+import { type JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts"
+import type { Key } from "../../core/keys/Key.ts"
+import { typeBytes } from "../../core/keys/KeyCodec.ts"
+import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { NestedLimits } from "../contention/NestedLimits.ts"
+import type { Attempt } from "../kernel/Attempt.ts"
+
+/** Whether a key is of a collection's content. Streams don't show its other cells, such as its size. */
+const isContent = (key: Key): boolean => key.charCodeAt(decodePart(key, 0).next) === typeBytes.true
+
+/** Whether one commit would hide the earlier of two writes from streams. Appends never have the same key. */
+const hides = ({ key, kind }: JournalEntry, earlier: WriteKind = WriteKind.none): boolean =>
+  kind !== WriteKind.none &&
+  kind !== WriteKind.append &&
+  earlier !== WriteKind.none &&
+  (kind !== WriteKind.add || earlier !== WriteKind.add || isContent(key))
+
+/**
+ * Whether a branch must commit after an earlier attempt, not with it. If it has read one of its writes, that has no
+ * version or stamp yet, so some operations would differ. If it has overwritten one, streams would miss that.
+ */
+export const dependsOn = ({ journal }: Attempt, { journal: earlier }: Attempt): boolean =>
+  earlier.hasWrites &&
+  ((journal.deletedRanges ?? earlier.deletedRanges) !== undefined ||
+    earlier.hasChanged(journal, 0) ||
+    journal.entries.some((entry) => hides(entry, earlier.find(entry.key)?.kind)))
+
+/** The others would wait for its effects of `Tx.onCommit`. Nested limits would count their conflicts and their time. */
+export const needsOwnTransaction = ({ hooks, transaction }: Attempt): boolean =>
+  hooks?.some(({ allowsRequeue }) => allowsRequeue !== true) === true || transaction.find(NestedLimits.is) !== undefined
