@@ -64,10 +64,18 @@ export class HeldLease<A, B> {
   state: "held" | "done" | "ended" = "held"
   /** Set by the first `end`. */
   ending: Ending<B> | undefined
+  readonly isPrefetched: boolean
   private readonly decide: DecideRetry | undefined
   private readonly receivedMillis: number
 
-  constructor(item: A, grant: Grant, exchanger: Exchanger<A, B>, decide: DecideRetry | undefined) {
+  constructor(
+    item: A,
+    grant: Grant,
+    exchanger: Exchanger<A, B>,
+    decide: DecideRetry | undefined,
+    isPrefetched = false
+  ) {
+    this.isPrefetched = isPrefetched
     this.item = item
     this.grant = grant
     this.exchanger = exchanger

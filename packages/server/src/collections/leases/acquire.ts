@@ -138,7 +138,7 @@ export const prefetcherOf = <A, B>(
       // `acquire` knows what to do about an item that is unreadable or gone.
       Exit.isFailure(exit) || exit.value.includes(undefined)
         ? Effect.as(giveBack(grants.map((grant) => ({ grant, exchanger }))), [])
-        : Effect.succeed(exit.value.map((item, i) => new HeldLease(item!, grants[i]!, exchanger, calls.decide)))
+        : Effect.succeed(exit.value.map((item, i) => new HeldLease(item!, grants[i]!, exchanger, calls.decide, true)))
     )
   return {
     owner: exchanger.remote,

@@ -68,6 +68,8 @@ export interface LeaseCalls<A, B> extends ExchangeCalls<A, B> {
   readonly isTyped?: ((error: unknown) => boolean) | undefined
   /** Runs the retry schedule of a job, if this client has one. */
   readonly decide?: DecideRetry | undefined
+  /** Set for a queue, whose `clear` removes prefetched items even if they have started. That deserves no warning. */
+  readonly clearsPrefetched?: boolean | undefined
   /** Returns the name of an item in messages, with that of its collection. */
   readonly labelOf: (item: A) => string
 }

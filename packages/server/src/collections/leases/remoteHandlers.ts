@@ -71,10 +71,11 @@ const nextStep = (outcome: Outcome, exit: Exit.Exit<unknown, unknown>): "return"
 
 const warnUnlessAcknowledged = <A, B>(
   calls: LeaseCalls<A, B>,
-  { item, session }: HeldLease<A, B>,
+  { isPrefetched, item, session }: HeldLease<A, B>,
   outcome: Outcome
 ) => {
-  if (outcome === "acknowledged") return Effect.void
+  if (outcome === "acknowledged" || (outcome === "removed" && isPrefetched && calls.clearsPrefetched))
+    return Effect.void
   const label = calls.labelOf(item)
   return Effect.logWarning(
     outcome === "lost"

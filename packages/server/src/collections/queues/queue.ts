@@ -167,6 +167,7 @@ const leasedTakesOf = <A>(
     exchangers: new WeakMap(),
     schemaDigest: new SchemaDigest(value),
     park: (schemaDigest) => send("park", { schemaDigest }),
+    clearsPrefetched: true,
     labelOf: (item) => `${label}: ${labelOf(item)}`
   }
   const { handle, scoped } = remoteHandlers(calls)
