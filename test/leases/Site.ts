@@ -18,6 +18,7 @@ import {
 import { DCounter, Sessions, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as Sim from "@weft/domain/testing/Sim"
@@ -69,13 +70,17 @@ const releaseOf = (work: any) => ({
 type Release = ReturnType<typeof releaseOf>
 
 /** The test cases share their handles, because compiling the Schemas of an API takes longer than most rows. */
-const releases = new Map<string, Release>()
+const releases = new Map<unknown, Release>()
+
+const shared = (key: unknown, make: () => unknown): Release => {
+  if (!releases.has(key)) releases.set(key, releaseOf(make()))
+  return releases.get(key)!
+}
 
 const releaseFor = ({ kind, side }: Column, options: Options): Release => {
   if (side === "LocalTupleSpace") return releaseOf(localTuples.make({ value: values, ...options }))
   const key = JSON.stringify([kind, options])
-  if (!releases.has(key)) releases.set(key, releaseOf(kinds[kind].make({ value: values, ...options })))
-  return releases.get(key)!
+  return shared(key, () => kinds[kind].make({ value: values, ...options }))
 }
 
 /** What the program of a worker has. */
@@ -118,19 +123,24 @@ export class Site {
   /** The local handle of the server's release. */
   readonly work: any
   network!: Network
+  /** Runs between each commit of a worker or the server, and its reply. */
+  afterCommit: Effect.Effect<void, StoreError> = Effect.void
+  readonly column: Column
+  readonly sim: Sim.Sim
+  readonly store = MemoryBackend.make()
   private readonly release: Release
-  private readonly column: Column
-  private readonly sim = Sim.make({ idleIterations: 1 })
-  private readonly store = MemoryBackend.make()
+  private readonly seed: number | undefined
   private stalledUntil = 0
   private world!: World
   private operator!: Effect.Success<ReturnType<typeof open>>
 
-  /** `work` replaces the handle that `options` would give. */
-  constructor(column: Column, options: Options, work?: unknown) {
+  /** `work` replaces the handle that `options` would give. `seed` shuffles tasks, and the delays of the network. */
+  constructor(column: Column, options: Options, work?: unknown, seed?: number) {
     this.column = column
+    this.seed = seed
+    this.sim = Sim.make({ idleIterations: 1, seed })
     this.kind = column.side === "LocalTupleSpace" ? localTuples : kinds[column.kind]
-    this.release = work === undefined ? releaseFor(column, options) : releaseOf(work)
+    this.release = work === undefined ? releaseFor(column, options) : shared(work, () => work)
     this.work = this.release.work
   }
 
@@ -198,16 +208,17 @@ export class Site {
     })
   }
 
-  private layerStore() {
+  private layerStore(afterCommit = Effect.suspend(() => this.afterCommit)) {
     const there = Effect.suspend(() => Effect.sleep(Math.max(1, this.stalledUntil - this.sim.elapsedMillis)))
-    return Store.layer(Layer.succeed(Backend, FarStore.remote(this.store, { there })))
+    const commit: typeof this.store.commit = (requests) => Effect.tap(this.store.commit(requests), afterCommit)
+    return Store.layer(Layer.succeed(Backend, FarStore.remote({ ...this.store, commit }, { there })))
   }
 
   play<A>(row: Effect.Effect<A, unknown, Scope.Scope>): Promise<A> {
     const program = Effect.gen({ self: this }, function* () {
-      this.world = new World(this.sim, new Prng(1), yield* Effect.context())
+      this.world = new World(this.sim, new Prng(this.seed ?? 1), yield* Effect.context())
       this.network = new Network(this.world, { delay: 0, loss: 0 })
-      this.operator = yield* open(this.layerStore())
+      this.operator = yield* open(this.layerStore(Effect.void))
       if (this.column.side === "remote") {
         const server = StoreServer.layerWith<{}>(this.release, { token: Redacted.make(tokenOf("worker")) })
         const listen = () => this.network.listen(this.world.addHost("server"))

@@ -4,14 +4,11 @@
  */
 import { Effect } from "effect"
 import { describe, expect, it } from "vitest"
-import { type Column, columns, Site } from "./Site.ts"
+import { columns, Site } from "./Site.ts"
 import { handlers, starts } from "./handlers.ts"
-import type { Difference, Row } from "./rows.ts"
+import { expectedIn, type Row } from "./rows.ts"
 import { table } from "./table.ts"
 import { workers } from "./workers.ts"
-
-const appliesTo = (column: Column, { where }: Difference) =>
-  Object.entries(where).every(([field, wanted]) => column[field as keyof Column] === wanted)
 
 const rowsOf = (rows: Record<string, Row>, way?: string) =>
   Object.entries(rows).map(([name, row]) => [name, row, way] as const)
@@ -21,16 +18,13 @@ const rows = [
   ...rowsOf({ ...workers, ...handlers(starts.worker) }, "worker")
 ]
 
-describe.each(rows)("%s", (_, { differences = [], expected, hasScopes, options = {}, play }, way) => {
+describe.each(rows)("%s", (_, row, way) => {
   for (const column of columns) {
-    if (column.way === "takeLeased" && hasScopes !== true) continue
-    const applicable = differences.filter((difference) => appliesTo(column, difference))
-    if (applicable.some(({ gives }) => gives === "does not apply")) continue
-    const reasons = applicable.map(({ because }) => `. Differs, because ${because}`).join("")
-    it(`${column.kind}, ${way ?? column.way}, ${column.side}${reasons}`, async () => {
-      const site = new Site(column, options)
-      const observed = await site.play(Effect.gen(() => play(site)))
-      expect(observed).toEqual(Object.assign({}, expected, ...applicable.map(({ gives }) => gives)))
+    const cell = expectedIn(column, row)
+    if (cell === undefined || (column.way === "takeLeased" && row.hasScopes !== true)) continue
+    it(`${column.kind}, ${way ?? column.way}, ${column.side}${cell.reasons}`, async () => {
+      const site = new Site(column, row.options ?? {})
+      expect(await site.play(Effect.gen(() => row.play(site)))).toEqual(cell.expected)
     })
   }
 })

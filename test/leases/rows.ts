@@ -26,6 +26,18 @@ export interface Row {
   readonly differences?: ReadonlyArray<Difference>
 }
 
+/** Returns what a row expects in a column, and why that differs. Returns `undefined` if the row does not apply. */
+export const expectedIn = (column: Column, { differences = [], expected }: Pick<Row, "differences" | "expected">) => {
+  const applicable = differences.filter(({ where }) =>
+    Object.entries(where).every(([field, wanted]) => column[field as keyof Column] === wanted)
+  )
+  if (applicable.some(({ gives }) => gives === "does not apply")) return undefined
+  return {
+    expected: Object.assign({}, expected, ...applicable.map(({ gives }) => gives)) as Observed,
+    reasons: applicable.map(({ because }) => `. Differs, because ${because}`).join("")
+  }
+}
+
 export const needsStore: Difference = {
   where: { side: "LocalTupleSpace" },
   because: "its tuples are in no store, and live and die with their one process",

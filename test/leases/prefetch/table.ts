@@ -1,0 +1,540 @@
+/**
+ * What a worker promises although it prefetches (`leases/Prefetch.ts`). As in `../table.ts`, a row is a situation with its
+ * expected result, and a column may differ only for a stated reason. `Backlog.flow` proves that work is held.
+ */
+import { Effect, Fiber, Option, Schedule, Schema } from "effect"
+import { RpcClient } from "effect/rpc"
+import { Store } from "@weft/domain"
+import { prefixEnd } from "@weft/domain/core/keys/Key"
+import { cleanupPrefix } from "@weft/domain/core/sessions/SessionCells"
+import * as Sessions from "../../../packages/domain/src/data/sessions/Sessions.ts"
+import type { Step } from "../../outages/table.ts"
+import { deadLetters, endSessions } from "../rows.ts"
+import type { Column } from "../Site.ts"
+import { type Backlog, type Body, count, range, warm } from "./Backlog.ts"
+import { controls } from "./controls.ts"
+import {
+  all,
+  lostReply,
+  maxHeldMillis,
+  notJobs,
+  onlyItems,
+  onlyJobs,
+  onlyLocalJobs,
+  retryDelayed,
+  type Row,
+  slower,
+  without
+} from "./rows.ts"
+
+/** One handler runs all work once and in order, whatever `act` does. */
+const inOrder = (act: (backlog: Backlog, work: any) => Step | undefined): Row => ({
+  *play(backlog) {
+    yield* backlog.put()
+    yield* backlog.flow({ act: (_, work) => act(backlog, work) })
+    yield* backlog.settle(300)
+    return { runs: backlog.runs(), held: backlog.held, logs: backlog.site.logs }
+  },
+  expected: { runs: all, held: 0, logs: [] }
+})
+
+const order: Record<string, Row> = {
+  "most of a backlog starts without a round trip, in order": {
+    *play(backlog) {
+      yield* backlog.put()
+      yield* backlog.flow()
+      yield* backlog.settle()
+      const waits = backlog.starts.slice(warm).filter(({ isPrompt }) => !isPrompt)
+      return {
+        runs: backlog.runs(),
+        waitsRarely: waits.length < 15,
+        first: backlog.starts.findIndex((each) => each.isPrompt) >= 32
+      }
+    },
+    expected: { runs: all, waitsRarely: true, first: true }
+  },
+  "the order holds around a slow handler": inOrder(() => Effect.sleep(60)),
+  "the order holds around a handler that ends as the work is given back": inOrder(() => Effect.sleep(maxHeldMillis)),
+  "the order holds around a handler that blocks the event loop": inOrder((backlog) => backlog.block(40)),
+  "the order holds around a pause": {
+    ...inOrder(({ site }) =>
+      Effect.forkDetach(site.run(Effect.andThen(site.work.pause, Effect.delay(site.work.resume, 30))))
+    ),
+    differences: onlyJobs
+  },
+
+  "the order holds although the store loses replies": {
+    *play(backlog) {
+      yield* backlog.put()
+      yield* backlog.flow()
+      let commits = 0
+      backlog.site.afterCommit = Effect.suspend(() => (commits++ % 3 === 0 ? lostReply : Effect.void))
+      yield* backlog.settle(2_000)
+      return { runs: backlog.runs(), hasLost: commits > 0 }
+    },
+    expected: { runs: all, hasLost: true }
+  },
+
+  "the order holds although a connection is cut": {
+    *play(backlog) {
+      yield* backlog.put()
+      const { host } = yield* backlog.flow()
+      yield* backlog.afterNextCommit(Effect.sync(() => backlog.site.network.cut(host)))
+      yield* backlog.settle(2_000)
+      return { runs: backlog.runs() }
+    },
+    expected: { runs: all },
+    differences: [{ where: { side: "local" }, because: "it has no server", gives: "does not apply" }]
+  },
+
+  "work that the worker can't read is left to others, and the rest keeps its order": {
+    *play(backlog) {
+      const { kind } = backlog.site
+      yield* backlog.put(count, (n) => (n === count - 10 ? { padding: 9 } : undefined))
+      const older = kind.make({ value: Schema.String.check(Schema.isMaxLength(5)) })
+      backlog.site.start(
+        ({ work }) =>
+          kind.worker(
+            work,
+            backlog.handler(() => undefined, work)
+          ),
+        older
+      )
+      yield* backlog.settle()
+      const [runs, hasPrefetched] = [backlog.runs(), backlog.starts.some(({ isPrompt }) => isPrompt)]
+      return { runs, hasPrefetched, newer: yield* backlog.site.next() }
+    },
+    expected: {
+      runs: `0-${count - 11} ${count - 9}-${count - 1}`,
+      hasPrefetched: true,
+      newer: `${count - 10}${" ".repeat(10)}1`
+    }
+  },
+
+  "no more handlers run than the concurrency allows": {
+    *play(backlog) {
+      yield* backlog.put()
+      yield* backlog.flow({ options: { concurrency: 4 } })
+      yield* backlog.settle()
+      const peak = Math.max(...backlog.starts.map(({ beside }) => beside + 1))
+      return { peak, ran: backlog.order.toSorted((a, b) => a - b).join() === range(0, count).join() }
+    },
+    expected: { peak: 4, ran: true }
+  },
+
+  "the last work waits in the store until a handler is free": {
+    *play(backlog) {
+      yield* backlog.put()
+      let waiting: number | undefined
+      yield* backlog.flow({ later: (n) => void (n === count - 2 && (waiting = backlog.waiting)) })
+      yield* backlog.settle()
+      return { waiting }
+    },
+    expected: { waiting: 1 },
+    differences: [
+      {
+        where: { kind: "jobs" },
+        because: "`counts` shows a held job as active, so no queue looks done",
+        gives: { waiting: 0 }
+      }
+    ]
+  }
+}
+
+const givingBack: Record<string, Row> = {
+  "beside a slow handler, held work is given back within 20 ms, and earlier work is acknowledged": {
+    *play(backlog) {
+      yield* backlog.put()
+      const worker = yield* backlog.flow({ act: () => Effect.never })
+      // A take may be in flight, and a large give-back needs a read.
+      yield* Effect.sleep(maxHeldMillis + 4 * backlog.roundTripMillis)
+      const { held } = backlog
+      yield* backlog.kill(worker)
+      backlog.work()
+      yield* backlog.settle(3_000)
+      const again = backlog.starts.filter(({ number }) => number > 1).map(({ n }) => n - worker.n)
+      return { held, again, starts: backlog.starts.length }
+    },
+    expected: { held: 0, again: [0], starts: count + 1 }
+  },
+
+  "a slow handler holds back nothing that an idle worker could run": {
+    *play(backlog) {
+      yield* backlog.put(warm + 60)
+      yield* backlog.flow({ act: () => Effect.never })
+      backlog.work()
+      yield* backlog.settle()
+      return {
+        ran: backlog.order.toSorted((a, b) => a - b),
+        numbers: [...new Set(backlog.starts.map((each) => each.number))]
+      }
+    },
+    expected: { ran: range(0, warm + 60), numbers: [1] }
+  },
+
+  "held work does not start after the event loop was blocked for 20 ms": {
+    *play(backlog) {
+      yield* backlog.put()
+      const { n } = yield* backlog.flow({ act: () => backlog.block(40) })
+      yield* backlog.settle()
+      return { isPrompt: backlog.starts[n + 1]!.isPrompt }
+    },
+    expected: { isPrompt: false }
+  },
+
+  "after a give-back, a worker prefetches again, but later than at first": {
+    *play(backlog) {
+      yield* backlog.put(count + 50)
+      const { n } = yield* backlog.flow({ act: () => Effect.sleep(60) })
+      yield* backlog.settle()
+      const streak = backlog.starts.slice(n + 1).findIndex(({ isPrompt }) => isPrompt)
+      return { isDoubled: streak >= 63 }
+    },
+    expected: { isDoubled: true }
+  },
+
+  "a stop starts nothing more, leaves nothing leased, and costs no attempt": {
+    *play(backlog) {
+      yield* backlog.put()
+      const { n, stop } = yield* backlog.flow({ act: slower })
+      yield* stop
+      const [startedAfter, { held }] = [backlog.starts.length - n - 1, backlog]
+      backlog.work()
+      yield* backlog.settle()
+      return { startedAfter, held, runs: backlog.runs(), logs: backlog.site.logs }
+    },
+    expected: { startedAfter: 0, held: 0, runs: all, logs: [] }
+  },
+
+  "a worker that stops gives work back while its last handler still runs": {
+    *play(backlog) {
+      yield* backlog.put()
+      const { stop } = yield* backlog.flow({ act: () => Effect.sleep("5 seconds") })
+      yield* Effect.forkChild(stop)
+      yield* Effect.sleep(maxHeldMillis + 4 * backlog.roundTripMillis)
+      return { held: backlog.held }
+    },
+    expected: { held: 0 }
+  },
+
+  "a worker that has given jobs back keeps no reservation, and counts no job of its session": {
+    *play(backlog) {
+      yield* backlog.put(count + 60, (n) => (n === count + 50 ? { maxAttempts: 1 } : undefined))
+      let session: any
+      const remember = Effect.map(Sessions.ofWorker(Store), (own) => (session = own))
+      const { stop } = yield* backlog.flow({ act: () => Effect.delay(remember, 30) })
+      yield* backlog.settle()
+      const start = cleanupPrefix(session.id)
+      const { ranges } = yield* backlog.site.store.read({
+        keys: [],
+        ranges: [{ start, end: prefixEnd(start), limit: 9 }]
+      })
+      const holds = [0, -1].map((jobs) => session.holdsAtMost(jobs))
+      yield* stop
+      return { holds, reservations: ranges[0]!.filter(({ key }) => key.includes("prefetch")).length }
+    },
+    expected: { holds: [true, false], reservations: 0 },
+    differences: onlyLocalJobs
+  },
+
+  "a held tuple reaches the taker of another template": {
+    *play(backlog) {
+      yield* backlog.put()
+      const { n } = yield* backlog.flow({ act: () => Effect.never })
+      const take = backlog.site.run(backlog.site.work.take([`${n + 2}`]))
+      const taken = yield* Effect.timeoutOption(take, maxHeldMillis + 4 * backlog.roundTripMillis + 10)
+      return { isTaken: Option.isSome(taken) }
+    },
+    expected: { isTaken: true },
+    differences: without("only tuples have templates", "items", "jobs")
+  },
+
+  "a tuple for which another taker waits is not prefetched": {
+    *play(backlog) {
+      const { site } = backlog
+      yield* backlog.put()
+      const taker = yield* Effect.forkChild(site.run(site.work.take([`${count + 5}`])))
+      yield* Effect.sleep(50)
+      yield* backlog.flow({ act: () => backlog.put(60) })
+      yield* backlog.settle()
+      return { taken: yield* Effect.timeout(Fiber.join(taker), 100), runs: backlog.runs() }
+    },
+    expected: { taken: [`${count + 5}`], runs: `0-${count + 4} ${count + 6}-${count + 59}` },
+    differences: without("only tuples have templates", "items", "jobs")
+  }
+}
+
+/** Kills a worker while it holds work, and lets another finish with `body`. */
+const crash = Effect.fnUntraced(function* (backlog: Backlog, body?: (n: number, deadly: number) => Step | undefined) {
+  yield* backlog.put()
+  const worker = yield* backlog.flow({ act: () => Effect.never })
+  yield* backlog.kill(worker)
+  backlog.work((n) => body?.(n, worker.n))
+  yield* backlog.settle(3_000)
+  return { deadly: worker.n, after: backlog.starts.slice(worker.n + 1) }
+})
+
+/** A worker dies in the handler before work with these options. That work must not have been held. */
+const neverHeld = (options: (kind: Column["kind"]) => object, differences?: Row["differences"]): Row => ({
+  *play(backlog) {
+    const special = warm + 50
+    yield* backlog.put(special + 20, (n) => (n === special ? options(backlog.kind) : undefined))
+    const isDeadly = (n: number) => n === special - 1
+    const worker = yield* backlog.flow({
+      later: (n): Step | undefined => (isDeadly(n) ? Effect.sync(() => worker.host.pause()) : undefined)
+    })
+    yield* backlog.settle()
+    const before = backlog.runs()
+    yield* backlog.kill(worker)
+    backlog.work()
+    yield* backlog.settle()
+    return { before, numbers: backlog.starts.filter(({ n }) => n === special).map(({ number }) => number) }
+  },
+  expected: { before: `0-${warm + 49}`, numbers: [1] },
+  differences: differences ?? []
+})
+
+const crashes: Record<string, Row> = {
+  "after a crash, all that was held runs at once and in order, as a second attempt": {
+    *play(backlog) {
+      const { after, deadly } = yield* crash(backlog)
+      const again = after.filter(({ number }) => number === 2).map(({ n }) => n)
+      return {
+        runs: backlog.runs(deadly + 1).replace(/^\d+-\d+#2 \d+-/, "…-…#2 …-"),
+        hasHeld: again[0]! <= deadly && again.at(-1)! > deadly,
+        isComplete: after.length === count - again[0]!,
+        dead: yield* deadLetters(backlog.site)
+      }
+    },
+    expected: { runs: `…-…#2 …-${count - 1}`, hasHeld: true, isComplete: true, dead: [] }
+  },
+
+  "a crash costs held work no retry": {
+    options: (kind) => (kind === "jobs" ? { retry: Schedule.recurs(35) } : { redeliverAfter: 1 }),
+    *play(backlog) {
+      const fails = (n: number, deadly: number) => n === deadly + 1 || n === count - 1
+      const { after, deadly } = yield* crash(backlog, (n, at) => (fails(n, at) ? Effect.fail("503") : undefined))
+      const numbersOf = (n: number) => after.filter((each) => each.n === n).map(({ number }) => number)
+      return {
+        held: numbersOf(deadly + 1),
+        other: numbersOf(count - 1),
+        dead: (yield* deadLetters(backlog.site)).length
+      }
+    },
+    expected: { held: range(2, 38), other: range(1, 37), dead: 2 }
+  },
+
+  "work that has had a crash is not held again": {
+    *play(backlog) {
+      yield* backlog.put(50)
+      const first = backlog.work(() => Effect.never, { concurrency: 50 })
+      yield* backlog.settle()
+      yield* backlog.kill(first)
+      yield* backlog.site.run(retryDelayed(backlog))
+      yield* backlog.put(count - 50)
+      yield* backlog.flow()
+      yield* backlog.settle()
+      const again = backlog.starts.filter(({ number }) => number > 1)
+      return { again: again.length, prompt: again.filter(({ isPrompt }) => isPrompt).length }
+    },
+    expected: { again: 50, prompt: 0 }
+  },
+
+  "work that kills each process is dead after ten crashes, and no neighbour dies of it": {
+    *play(backlog) {
+      yield* backlog.put()
+      let worker: ReturnType<Backlog["work"]> & { n?: number } = yield* backlog.flow({ act: () => Effect.never })
+      const poison = worker.n
+      for (let round = 0; round < 12 && (yield* deadLetters(backlog.site)).length === 0; round++) {
+        yield* backlog.kill(worker)
+        yield* backlog.site.run(retryDelayed(backlog))
+        worker = backlog.work((n) => (n === poison ? Effect.never : undefined))
+        yield* backlog.settle()
+      }
+      const neighbours = backlog.starts.filter(({ n }) => n !== poison)
+      return {
+        poison: backlog.starts.filter(({ n }) => n === poison).map(({ number }) => number),
+        dead: (yield* deadLetters(backlog.site)).length,
+        neighbours: new Set(neighbours.map(({ n }) => n)).size,
+        mostAttempts: Math.max(...neighbours.map(({ number }) => number))
+      }
+    },
+    expected: { poison: range(1, 11), dead: 1, neighbours: count - 1, mostAttempts: 2 }
+  },
+
+  "a worker whose session is ended starts held work for at most 20 ms": {
+    *play(backlog) {
+      yield* backlog.put()
+      yield* backlog.flow({ later: slower })
+      yield* backlog.atOnce(endSessions)
+      const ended = backlog.millis
+      yield* backlog.settle(3_000)
+      const isLate = ({ millis }: { millis: number }) => millis > ended + maxHeldMillis + 2 * backlog.roundTripMillis
+      const twice = backlog.starts.filter((each) =>
+        backlog.starts.some(({ n, number }) => n === each.n && number > each.number)
+      )
+      return { late: twice.filter(isLate).length, ran: new Set(backlog.order).size }
+    },
+    expected: { late: 0, ran: count }
+  },
+
+  "competing workers hold nothing that can expire, either": {
+    *play(backlog) {
+      const { kind, site } = backlog
+      const [fit, unfit] = [count + 90, { [kind === "jobs" ? "startWithin" : "timeToLive"]: "1 hour" }]
+      yield* backlog.put(fit + 30, (n) => (n < fit ? undefined : unfit))
+      backlog.work()
+      yield* Effect.forkChild(
+        site.run(
+          site.kind.worker(
+            site.work,
+            backlog.handler(() => undefined, site.work),
+            { prefetch: 0 }
+          )
+        )
+      )
+      yield* backlog.settle()
+      const prompt = backlog.starts.filter(({ isPrompt }) => isPrompt).map(({ n }) => n)
+      return {
+        hasPrefetched: prompt.length > 0,
+        unfit: prompt.filter((n) => n >= fit),
+        starts: backlog.starts.length - fit
+      }
+    },
+    expected: { hasPrefetched: true, unfit: [], starts: 30 }
+  },
+
+  "a crash repeats the work of at most three takes": {
+    *play(backlog) {
+      yield* backlog.put(900)
+      let isStalled = false
+      const stall = Effect.suspend(() => {
+        isStalled = true
+        return backlog.site.stall(0.5)
+      })
+      const worker = yield* backlog.flow({ later: (n) => (n === 600 ? stall : Effect.void) })
+      yield* backlog.settle()
+      const finished = new Set(backlog.order)
+      yield* backlog.kill(worker)
+      const next = yield* backlog.site.next()
+      return { isStalled, isWithin: finished.size - Number.parseInt(String(next)) <= 3 * 128 }
+    },
+    expected: { isStalled: true, isWithin: true }
+  },
+
+  "large work is never held": neverHeld((kind) => ({ padding: kind === "jobs" ? 40_000 : 5_000 })),
+  "work that can expire is never held": neverHeld((kind) => ({
+    [kind === "jobs" ? "startWithin" : "timeToLive"]: "1 hour"
+  })),
+  "a job with `maxAttempts` is never held": neverHeld(() => ({ maxAttempts: 1 }), onlyJobs),
+  "a job of a group is never held": neverHeld(() => ({ group: "a" }), onlyJobs)
+}
+
+interface Off {
+  readonly collection?: object
+  readonly work?: object
+  readonly worker?: object
+  readonly body?: Body
+}
+
+/** The other rows show that such a backlog is prefetched without these options. */
+const off = ({ body, collection = {}, work, worker }: Off, differences: Row["differences"] = []): Row => ({
+  options: () => collection,
+  *play(backlog) {
+    yield* backlog.put(50, () => work)
+    let held = 0
+    backlog.work((...args) => {
+      held = Math.max(held, backlog.held)
+      return body?.(...args)
+    }, worker)
+    yield* backlog.settle()
+    return { held, starts: backlog.starts.length }
+  },
+  expected: { held: 0, starts: 50 },
+  differences
+})
+
+const options: Record<string, Row> = {
+  "nothing is held with `prefetch: 0`": off({ worker: { prefetch: 0 } }),
+  "nothing is held for handlers of 6 ms": off({ body: () => Effect.sleep(6) }),
+  "nothing is held with `maxActive`": off({ collection: { maxActive: 50 } }, onlyJobs),
+  "nothing is held with a priority": off({ work: { priority: 1 } }, onlyJobs),
+  "nothing is held with `maxDeliveries`": off({ collection: { maxDeliveries: 36 } }, notJobs),
+  "nothing is held with `redeliverAfter: 0`": off({ collection: { redeliverAfter: 0 } }, notJobs),
+  "nothing is held in a priority queue": off({ collection: { first: "lowest" } }, onlyItems),
+  "nothing is held in a sliding queue": off({ collection: { capacity: 500, strategy: "sliding" } }, onlyItems),
+
+  "nothing is held in memory, where there is no round trip to save": {
+    *play(backlog) {
+      const { kind, work } = backlog.site
+      yield* backlog.put(50)
+      let held = 0
+      const handler = backlog.handler(() => void (held = Math.max(held, backlog.held)), work)
+      yield* Effect.forkChild(backlog.atOnce(kind.worker(work, handler)))
+      yield* backlog.settle()
+      return { held, starts: backlog.starts.length }
+    },
+    expected: { held: 0, starts: 50 },
+    differences: [{ where: { side: "remote" }, because: "a client is never in memory", gives: "does not apply" }]
+  },
+
+  "nothing is held for a client's worker with headers of its own": {
+    *play(backlog) {
+      const { site } = backlog
+      yield* backlog.put(50)
+      site.start(({ work }) =>
+        RpcClient.withHeaders(
+          site.kind.worker(
+            work,
+            backlog.handler(() => undefined, work)
+          ),
+          { a: "b" }
+        )
+      )
+      yield* backlog.settle()
+      return { prompt: backlog.starts.filter(({ isPrompt }) => isPrompt), starts: backlog.starts.length }
+    },
+    expected: { prompt: [], starts: 50 },
+    differences: [{ where: { side: "local" }, because: "only calls have headers", gives: "does not apply" }]
+  },
+
+  "work that trickles in costs no more commits than with `prefetch: 0`": {
+    *play(backlog) {
+      let commits = 0
+      backlog.site.afterCommit = Effect.sync(() => void commits++)
+      const commitsWith = Effect.fnUntraced(function* (prefetch: number | undefined) {
+        const { stop } = backlog.work(undefined, { prefetch })
+        for (let i = 0; i < 38; i++) {
+          if (i === 30) commits = 0
+          yield* Effect.andThen(backlog.put(1), Effect.sleep(25))
+        }
+        return yield* Effect.as(stop, commits)
+      })
+      return { more: Math.max(0, (yield* commitsWith(undefined)) - (yield* commitsWith(0))), runs: backlog.runs() }
+    },
+    expected: { more: 0, runs: "0-75" }
+  },
+
+  "a worker holds no more than `prefetch`": {
+    *play(backlog) {
+      yield* backlog.put(60)
+      let held = 0
+      backlog.work(() => void (held = Math.max(held, backlog.held)), { prefetch: 6 })
+      yield* backlog.settle()
+      return { isWithin: held > 1 && held <= 6, runs: backlog.runs() }
+    },
+    expected: { isWithin: true, runs: "0-59" }
+  },
+
+  "a worker refuses an invalid `prefetch`": {
+    *play(backlog) {
+      const errors: Array<unknown> = []
+      for (const prefetch of [-1, 1.5, NaN, "8", true])
+        errors.push(yield* backlog.work(undefined, { prefetch }).outcome())
+      return { errors }
+    },
+    expected: { errors: Array(5).fill("InvalidInput") }
+  }
+}
+
+export const table: Record<string, Row> = { ...order, ...givingBack, ...crashes, ...controls, ...options }
