@@ -56,8 +56,12 @@ const byHand = Effect.fnUntraced(function* ({ client }: Pick<Stage, "client">) {
   const { call, session: sessionOf } = yield* client.use(Effect.service(Remote))
   const session = yield* Effect.tap(Effect.delay(sessionOf(), 100), ({ opened }) => opened)
   const defaults = { template: '[{"a":1}]', holder: "handler", ends: [], want: 0 }
+  // A receipt does not keep the hint `mayPrefetch`.
   return (rpc: string, sequence: number, fields: object) =>
-    session.run(call(`work.${rpc}`, { ...defaults, id: { series: "a", sequence }, ...fields }))
+    Effect.map(
+      session.run(call(`work.${rpc}`, { ...defaults, id: { series: "a", sequence }, ...fields })),
+      (response: any) => ({ ...response, mayPrefetch: undefined })
+    )
 })
 
 const decodePayload = Effect.runSync(

@@ -60,7 +60,8 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
   const connect = Effect.fnUntraced(function* (servers: ReadonlyArray<string>) {
     const client = yield* site.connect(servers)
     const { work } = Collections.remote<any>(api)
-    const start = (handler = note) => client.start(kind.worker(work, handler, { concurrency: 4 }))
+    const start = (handler = note, prefetch = 0) =>
+      client.start(kind.worker(work, handler, { concurrency: 4, prefetch }))
     return { host: client.host, start }
   })
   const startOn = (server: string, handler = note) => Effect.flatMap(connect([server]), ({ start }) => start(handler))
@@ -78,7 +79,11 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
     /** Lets both servers compete until they reserve, and stops their workers. */
     compete: Effect.gen(function* () {
       const workers = [yield* startOn("s0"), yield* startOn("s1")]
-      yield* until(() => Math.min(...counts.reservations) > 0, { pause: Effect.sleep(1), what: "reservations" })
+      yield* until(() => Math.min(...counts.reservations) > 0, {
+        pause: Effect.sleep(1),
+        maxPauses: 5_000,
+        what: "reservations"
+      })
       yield* Effect.andThen(Fiber.interruptAll(workers), Effect.sleep(100))
     }),
     /** Runs `fault` when a reservation of the first server has committed, before that server learns of it. */
@@ -100,7 +105,7 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
     }),
     /** Drains the rest through the second server. Each value must have had one delivery. */
     expectAllWithin: Effect.fnUntraced(function* (seconds: number, expected: ReadonlyArray<string> = values) {
-      yield* until(() => first.fault === undefined, { pause: Effect.sleep(1), what: "the fault" })
+      yield* until(() => first.fault === undefined, { pause: Effect.sleep(1), maxPauses: 5_000, what: "the fault" })
       yield* startOn("s1")
       yield* Effect.andThen(untilRuns(expected.length, seconds), Effect.sleep(100))
       expect(runs.toSorted()).toEqual(expected.map((value) => `${value} #1`).toSorted())
@@ -144,6 +149,18 @@ describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) =>
         yield* (yield* connect(["s0", "s1"])).start()
         yield* expectAllWithin(soon)
       })
+    )
+
+    it.each(["its reply is lost", "its server dies"] as const)("if it is a prefetch, and %s", (fault) =>
+      onStage(function* ({ afterReservation, compete, connect, counts, expectAllWithin, kill, note, runs }) {
+        yield* compete
+        const [before, reservations] = [runs.length, counts.reservations[0]!]
+        yield* (yield* connect(["s0", "s1"])).start(note, 384)
+        const hasPrefetched = () => runs.length - before > 4 * (counts.reservations[0]! - reservations + 1)
+        yield* until(hasPrefetched, { pause: Effect.sleep(1), maxPauses: 1_000, what: "a prefetch" })
+        afterReservation(fault === "its server dies" ? kill : lostReply)
+        yield* expectAllWithin(soon)
+      })()
     )
 
     it(
@@ -210,7 +227,7 @@ describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) =>
           }
           // The first takes of the slots are their own.
           afterReservation(faults[fault], 6)
-          const work = kind.worker(api.work, note, { concurrency: 4 })
+          const work = kind.worker(api.work, note, { concurrency: 4, prefetch: 0 })
           const worker: Fiber.Fiber<unknown, unknown> = yield* inProcess(
             0,
             Effect.provideService(work, Sessions.Lease, "1 hour")
