@@ -22,12 +22,11 @@ import type {
   ReadRequest,
   RecentKeys,
   Reply,
-  Taken,
   Write
 } from "../core/commits/Commit.ts"
 import { rangeName } from "../core/commits/Reads.ts"
 import type { Version } from "../core/commits/Version.ts"
-import { appendKey, sourceOf } from "../core/commits/Writes.ts"
+import { appendKey, resolveTakes } from "../core/commits/Writes.ts"
 import * as InboxCells from "../core/InboxCells.ts"
 import { type Channel, channelOf, everything, prefixOf } from "../core/keys/Channels.ts"
 import { type Key, successor } from "../core/keys/Key.ts"
@@ -65,12 +64,6 @@ interface CachedRange {
   checkedUpTo: Version
   /** Whether it was used since it was added, or since it last got a second chance in `putRange`. */
   isUsed: boolean
-}
-
-/** The writes of a request that has taken effect, and what its takes have moved. */
-interface OwnWrites {
-  readonly writes: ReadonlyArray<Write>
-  readonly taken: Taken | undefined
 }
 
 const cachedRange = (range: Range, entries: ReadonlyArray<Entry>, version: Version): CachedRange => {
@@ -243,7 +236,7 @@ export class ReadCache implements Backend.ReadCache {
   ): void {
     if (this.hasForeignCells) this.accountForSentValues(requests, replies)
     if (update.version <= this.log.version) return
-    const ownWrites: Array<OwnWrites | undefined> = []
+    const ownWrites: Array<ReadonlyArray<Write> | undefined> = []
     const first = (update.recent?.missedUpTo ?? update.version) + 1
     for (let i = 0; i < replies.length; i++) {
       const reply = replies[i]!
@@ -251,7 +244,7 @@ export class ReadCache implements Backend.ReadCache {
       // request that changes nothing has the version of the commit before it, hence `??=`. A request with a known id
       // has the earlier version of its first copy, which may have had other writes.
       if (reply._tag === "Committed" && reply.version >= first)
-        ownWrites[reply.version - first] ??= { writes: requests[i]!.writes, taken: reply.taken }
+        ownWrites[reply.version - first] ??= resolveTakes(requests[i]!.writes, reply.taken)
     }
     this.advance(update, asked, ownWrites)
   }
@@ -291,7 +284,7 @@ export class ReadCache implements Backend.ReadCache {
   private advance(
     { recent, values, version }: CacheUpdate,
     asked: CacheRequest,
-    ownWrites?: ReadonlyArray<OwnWrites | undefined>
+    ownWrites?: ReadonlyArray<ReadonlyArray<Write> | undefined>
   ): void {
     const { log } = this
     const { commits, from, missedUpTo } = recent ?? { from: version, missedUpTo: version, commits: [] }
@@ -325,10 +318,10 @@ export class ReadCache implements Backend.ReadCache {
     this.log.push(keys)
   }
 
-  /** Applies a commit of the completed call itself. Without its writes, the keys are marked as stale. */
-  private applyOwnCommit({ keys, version }: CommitKeys, own: OwnWrites | undefined): void {
+  /** Applies a commit of the completed call itself. Without its `writes`, the keys are marked as stale. */
+  private applyOwnCommit({ keys, version }: CommitKeys, writes: ReadonlyArray<Write> | undefined): void {
     this.log.skipTo(version - 1)
-    const written = own && this.writtenBy(own, version)
+    const written = writes === undefined ? undefined : this.writtenBy(writes, version)
     for (let i = 0; i < keys.length; i++) {
       const key = keys[i]!
       const cell = written?.get(key) ?? staleCell
@@ -339,14 +332,12 @@ export class ReadCache implements Backend.ReadCache {
   }
 
   /** The cells that a request leaves at its version, as far as the cache can tell at the version before. */
-  private writtenBy({ taken, writes }: OwnWrites, version: Version): ReadonlyMap<Key, Cell> | undefined {
+  private writtenBy(writes: ReadonlyArray<Write>, version: Version): ReadonlyMap<Key, Cell> | undefined {
     const written = new Map<Key, Cell>()
-    const absent: Cell = { value: absentValue, version }
-    let takes = 0
     for (let i = 0; i < writes.length; i++) {
       const write = writes[i]!
       if (write._tag === "Set") written.set(write.key, { value: write.value, version })
-      else if (write._tag === "Delete") written.set(write.key, absent)
+      else if (write._tag === "Delete") written.set(write.key, { value: absentValue, version })
       else if (write._tag === "Append") {
         // The tickets of locks are not cached by their keys. They are only read as ranges, and each would soon be
         // deleted, stay here as an absent key, and push out a useful cell.
@@ -357,12 +348,6 @@ export class ReadCache implements Backend.ReadCache {
         const { value } = written.get(write.key) ?? this.peekCell(write.key)
         const sum = value === absentValue ? 0 : toCounter(value)
         written.set(write.key, sum === undefined ? staleCell : { value: fromCounter(sum + write.delta), version })
-      } else if (write._tag === "Take" && taken !== undefined) {
-        for (const { key } of taken[takes++]!) {
-          written.set(sourceOf(write, key), absent)
-          // A moved cell is not kept. The taker has it from the reply, and soon deletes it.
-          if (write.to !== undefined) written.set(key, staleCell)
-        }
       }
       // The store decides which keys any other write changes.
       else return undefined

@@ -96,22 +96,6 @@ it.each([
   expect(cached(longKeys.slice(-10))).toEqual(longKeys.slice(-10))
 })
 
-it("the cells that a take has moved are not kept", () => {
-  const [store, cache] = [new Machine({}), new ReadCache()]
-  const [from, to, value] = [encode(["waiting"]), encode(["active"]), fromCounter(1)]
-  const commit = (sequence: number, write: Write) => {
-    const [base, asked] = [store.version, cache.ask()]
-    const id = { client: "one", sequence }
-    const requests = [{ id, resolvedBelow: 0, base, atMillis: 0, reads: [], ranges: [], writes: [write] }]
-    const replies = store.commit(requests)
-    const update = cacheUpdateOf([""], store.recent.recentKeys(base, store.version), store.version, base)
-    cache.addCommits(requests, replies, update, asked)
-  }
-  commit(0, { _tag: "Set", key: `${from}1`, value })
-  commit(1, { _tag: "Take", from, limit: 1, to, suffix: "" })
-  expect([cache.cell(`${from}1`), cache.cell(`${to}1`)]).toEqual([undefined, "unknown"])
-})
-
 it("cells that are only written use all free memory, and are evicted for those that are read", () => {
   const [written, fetched] = [longKeys.slice(0, 140), longKeys.slice(140, 280)]
   const filled = soleProcess()
@@ -206,9 +190,7 @@ const checkRandomHistory = (random: Prng, checked: { cells: number; logs: number
   })
   const write = (): Write => {
     const key = random.pick(cellKeys)
-    const [from, ...others] = random.chance(0.5) ? prefixes : prefixes.toReversed()
     return random.pick<Write>([
-      { _tag: "Take", from: from!, limit: 2, to: random.pick([undefined, ...others]), suffix: "" },
       { _tag: "Delete", key },
       { _tag: "Add", key, delta: 1 },
       { _tag: "Set", key, value: fromCounter(sequence) }
