@@ -1,0 +1,4 @@
+/** The columns and seeds that `law.simulation.test.ts` leaves out. */
+import { prefetchSuite } from "./suite.ts"
+
+prefetchSuite("rest")
