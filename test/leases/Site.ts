@@ -125,6 +125,8 @@ export class Site {
   network!: Network
   /** Runs between each commit of a worker or the server, and its reply. */
   afterCommit: Effect.Effect<void, StoreError> = Effect.void
+  /** How long the way to the store takes, and the way back. */
+  storeMillis = 1
   readonly column: Column
   readonly sim: Sim.Sim
   readonly store = MemoryBackend.make()
@@ -209,9 +211,12 @@ export class Site {
   }
 
   private layerStore(afterCommit = Effect.suspend(() => this.afterCommit)) {
-    const there = Effect.suspend(() => Effect.sleep(Math.max(1, this.stalledUntil - this.sim.elapsedMillis)))
+    const there = Effect.suspend(() =>
+      Effect.sleep(Math.max(this.storeMillis, this.stalledUntil - this.sim.elapsedMillis))
+    )
+    const back = Effect.suspend(() => Effect.sleep(this.storeMillis))
     const commit: typeof this.store.commit = (requests) => Effect.tap(this.store.commit(requests), afterCommit)
-    return Store.layer(Layer.succeed(Backend, FarStore.remote({ ...this.store, commit }, { there })))
+    return Store.layer(Layer.succeed(Backend, FarStore.remote({ ...this.store, commit }, { there, back })))
   }
 
   play<A>(row: Effect.Effect<A, unknown, Scope.Scope>): Promise<A> {

@@ -1,5 +1,5 @@
 /** A backlog of short, numbered work on a `Site`, and what the handlers of its workers have seen. */
-import { Context, Deferred, Effect, type Exit, Layer, Schema, type Scope } from "effect"
+import { Context, Deferred, Effect, type Exit, Latch, Layer, Schema, type Scope } from "effect"
 import { DJobs, DPriorityQueue, DQueue, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { until } from "@weft/domain/test/until"
@@ -135,9 +135,16 @@ export class Backlog {
     return this.starts.map(({ n }) => n)
   }
 
-  /** Starts a worker process. */
+  /** Starts a worker process. `stop` leaves the process running, or the end of its session would hide what stays leased. */
   work(body: Body = () => undefined, options?: object) {
-    return this.site.start(({ work }) => this.site.kind.worker(work, this.handler(body, work), options))
+    const [mustStop, hasStopped] = [Latch.makeUnsafe(), Latch.makeUnsafe()]
+    const process = this.site.start(({ work }) =>
+      Effect.raceFirst(this.site.kind.worker(work, this.handler(body, work), options), mustStop.await).pipe(
+        Effect.andThen(hasStopped.open),
+        Effect.andThen(Effect.never)
+      )
+    )
+    return { ...process, stop: Effect.andThen(mustStop.open, hasStopped.await) }
   }
 
   /** Makes the handler of one worker. */

@@ -8,7 +8,13 @@ import { all, maxHeldMillis, onlyItems, onlyJobs, onlyLocalJobs, type Row, slowe
 const inHandler = (act: (work: any, n: number) => Step, expected: string, differences = onlyJobs): Row => ({
   *play(backlog) {
     yield* backlog.put()
-    const { n } = yield* backlog.flow({ act: (at, work) => act(work, at) })
+    const quickly: Body = (at, work) => {
+      // A slow call would let the held work expire, which proves nothing. -3 ms cancels the delays of the network.
+      backlog.site.storeMillis = 0.05
+      return act(work, at)
+    }
+    backlog.site.network.latencies.set("worker", -3)
+    const { n } = yield* backlog.flow({ act: quickly })
     yield* backlog.settle()
     const next = backlog.order.slice(n + 1, n + 4).map((each) => (each < 0 ? "urgent" : `+${each - n}`))
     const active = backlog.kind === "jobs" ? (yield* backlog.atOnce(backlog.site.work.counts)).active : 0

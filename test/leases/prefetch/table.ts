@@ -2,11 +2,12 @@
  * What a worker promises although it prefetches (`leases/Prefetch.ts`). As in `../table.ts`, a row is a situation with its
  * expected result, and a column may differ only for a stated reason. `Backlog.flow` proves that work is held.
  */
-import { Effect, Fiber, Option, Schedule, Schema } from "effect"
+import { Duration, Effect, Fiber, Option, Schedule, Schema } from "effect"
 import { RpcClient } from "effect/rpc"
 import { Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { cleanupPrefix } from "@weft/domain/core/sessions/SessionCells"
+import { until } from "@weft/domain/test/until"
 import * as Sessions from "../../../packages/domain/src/data/sessions/Sessions.ts"
 import type { Step } from "../../outages/table.ts"
 import { deadLetters, endSessions } from "../rows.ts"
@@ -206,6 +207,42 @@ const givingBack: Record<string, Row> = {
     expected: { startedAfter: 0, held: 0, runs: all, logs: [] }
   },
 
+  "so does a stop at any moment of a take, which also leaves no reservation": {
+    *play(backlog) {
+      const held: Array<number> = []
+      let reservations = 0
+      for (const millis of [0, 0.7, 1.4]) {
+        yield* backlog.put(100)
+        const from = backlog.starts.length
+        const { stop } = backlog.work()
+        yield* until(() => backlog.starts.length > from + warm + 5, { pause: Effect.sleep(0.2), maxPauses: 9_000 })
+        yield* Effect.sleep(millis)
+        const before = backlog.held
+        yield* stop
+        held.push(before > 0 ? backlog.held : NaN)
+        const { ranges } = yield* backlog.site.store.read({
+          keys: [],
+          ranges: [{ start: "", end: "\xff\xff", limit: 2_000 }]
+        })
+        reservations += ranges[0]!.filter(({ key }) => key.includes("prefetch")).length
+      }
+      return { held, reservations, isInOrder: /^0-\d+$/.test(backlog.runs()) }
+    },
+    expected: { held: [0, 0, 0], reservations: 0, isInOrder: true }
+  },
+
+  "a stop gives work back before its timer would": {
+    *play(backlog) {
+      backlog.site.network.latencies.set("worker", -3)
+      yield* backlog.put()
+      const { stop } = yield* backlog.flow({ act: slower })
+      backlog.site.storeMillis = 0.05
+      const [duration] = yield* Effect.timed(stop)
+      return { held: backlog.held, isQuick: Duration.toMillis(duration) < 10 }
+    },
+    expected: { held: 0, isQuick: true }
+  },
+
   "a worker that stops gives work back while its last handler still runs": {
     *play(backlog) {
       yield* backlog.put()
@@ -307,6 +344,24 @@ const crashes: Record<string, Row> = {
       }
     },
     expected: { runs: `…-…#2 …-${count - 1}`, hasHeld: true, isComplete: true, dead: [] }
+  },
+
+  "a crash does not count for jobs that are only reserved": {
+    *play(backlog) {
+      yield* backlog.put()
+      const worker = yield* backlog.flow()
+      const { waiting } = backlog
+      backlog.site.afterCommit = Effect.sync(() => void (backlog.waiting < waiting && worker.host.pause()))
+      yield* backlog.settle()
+      const last = count - backlog.waiting - 1
+      backlog.site.afterCommit = Effect.void
+      yield* backlog.kill(worker)
+      backlog.work()
+      yield* backlog.settle()
+      return { numbers: backlog.starts.filter(({ n }) => n === last).map(({ number }) => number) }
+    },
+    expected: { numbers: [1] },
+    differences: onlyLocalJobs
   },
 
   "a crash costs held work no retry": {
