@@ -91,6 +91,31 @@ export const controls: Record<string, Row> = {
     "",
     onlyItems
   ),
+  "a clear of held items frees their room once": {
+    options: () => ({ capacity: count, strategy: "dropping" }),
+    *play(backlog) {
+      yield* backlog.put()
+      const { stop } = yield* backlog.flow({ act: () => backlog.atOnce(backlog.site.work.clear) })
+      yield* Effect.andThen(backlog.settle(), stop)
+      yield* backlog.put(count + 5)
+      return { room: backlog.waiting }
+    },
+    expected: { room: count },
+    differences: onlyItems
+  },
+  "a clear leaves an item that was not prefetched, whatever its last error says": {
+    options: () => ({ redeliverAfter: 1 }),
+    *play(backlog) {
+      yield* backlog.put(1)
+      backlog.work((_, work, { number }) =>
+        number < 3 ? Effect.andThen(work.clear, Effect.fail("prefetched")) : undefined
+      )
+      yield* backlog.settle()
+      return { runs: backlog.runs() }
+    },
+    expected: { runs: "0 0#2 0#3" },
+    differences: onlyItems
+  },
   "no job starts after its process has paused the queue": inHandler((work) => work.pause, ""),
   "no job starts after its process has put the queue on hold": inHandler((work) => work.hold("1 hour"), ""),
   "a limit that its process sets counts at once": inHandler(

@@ -3,7 +3,6 @@
  * expected result, and a column may differ only for a stated reason. `Backlog.flow` proves that work is held.
  */
 import { Duration, Effect, Fiber, Option, Schedule, Schema } from "effect"
-import { RpcClient } from "effect/rpc"
 import { Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { cleanupPrefix } from "@weft/domain/core/sessions/SessionCells"
@@ -12,14 +11,14 @@ import * as Sessions from "../../../packages/domain/src/data/sessions/Sessions.t
 import type { Step } from "../../outages/table.ts"
 import { deadLetters, endSessions } from "../rows.ts"
 import type { Column } from "../Site.ts"
-import { type Backlog, type Body, count, range, warm } from "./Backlog.ts"
+import { type Backlog, count, range, warm } from "./Backlog.ts"
 import { controls } from "./controls.ts"
+import { options } from "./options.ts"
 import {
   all,
   lostReply,
   maxHeldMillis,
   notJobs,
-  onlyItems,
   onlyJobs,
   onlyLocalJobs,
   retryDelayed,
@@ -379,6 +378,31 @@ const crashes: Record<string, Row> = {
     expected: { held: range(2, 38), other: range(1, 37), dead: 2 }
   },
 
+  "a crash does count towards a `maxDeliveries` of the user": {
+    options: () => ({ maxDeliveries: 2, redeliverAfter: 1 }),
+    *play(backlog) {
+      yield* backlog.put(1)
+      const first = backlog.work(() => Effect.never)
+      yield* backlog.settle()
+      yield* backlog.kill(first)
+      backlog.work(() => Effect.fail("503"))
+      yield* backlog.settle()
+      return { runs: backlog.runs() }
+    },
+    expected: { runs: "0 0#2" },
+    differences: notJobs
+  },
+
+  "a worker whose session is ended during a take continues with a new one": {
+    *play(backlog) {
+      yield* backlog.put()
+      yield* backlog.flow({ act: () => backlog.atOnce(endSessions) })
+      yield* backlog.settle(3_000)
+      return { ran: new Set(backlog.order).size, waiting: backlog.waiting }
+    },
+    expected: { ran: count, waiting: 0 }
+  },
+
   "work that has had a crash is not held again": {
     *play(backlog) {
       yield* backlog.put(50)
@@ -483,113 +507,6 @@ const crashes: Record<string, Row> = {
   })),
   "a job with `maxAttempts` is never held": neverHeld(() => ({ maxAttempts: 1 }), onlyJobs),
   "a job of a group is never held": neverHeld(() => ({ group: "a" }), onlyJobs)
-}
-
-interface Off {
-  readonly collection?: object
-  readonly work?: object
-  readonly worker?: object
-  readonly body?: Body
-}
-
-/** The other rows show that such a backlog is prefetched without these options. */
-const off = ({ body, collection = {}, work, worker }: Off, differences: Row["differences"] = []): Row => ({
-  options: () => collection,
-  *play(backlog) {
-    yield* backlog.put(50, () => work)
-    let held = 0
-    backlog.work((...args) => {
-      held = Math.max(held, backlog.held)
-      return body?.(...args)
-    }, worker)
-    yield* backlog.settle()
-    return { held, starts: backlog.starts.length }
-  },
-  expected: { held: 0, starts: 50 },
-  differences
-})
-
-const options: Record<string, Row> = {
-  "nothing is held with `prefetch: 0`": off({ worker: { prefetch: 0 } }),
-  "nothing is held for handlers of 6 ms": off({ body: () => Effect.sleep(6) }),
-  "nothing is held with `maxActive`": off({ collection: { maxActive: 50 } }, onlyJobs),
-  "nothing is held with a priority": off({ work: { priority: 1 } }, onlyJobs),
-  "nothing is held with `maxDeliveries`": off({ collection: { maxDeliveries: 36 } }, notJobs),
-  "nothing is held with `redeliverAfter: 0`": off({ collection: { redeliverAfter: 0 } }, notJobs),
-  "nothing is held in a priority queue": off({ collection: { first: "lowest" } }, onlyItems),
-  "nothing is held in a sliding queue": off({ collection: { capacity: 500, strategy: "sliding" } }, onlyItems),
-
-  "nothing is held in memory, where there is no round trip to save": {
-    *play(backlog) {
-      const { kind, work } = backlog.site
-      yield* backlog.put(50)
-      let held = 0
-      const handler = backlog.handler(() => void (held = Math.max(held, backlog.held)), work)
-      yield* Effect.forkChild(backlog.atOnce(kind.worker(work, handler)))
-      yield* backlog.settle()
-      return { held, starts: backlog.starts.length }
-    },
-    expected: { held: 0, starts: 50 },
-    differences: [{ where: { side: "remote" }, because: "a client is never in memory", gives: "does not apply" }]
-  },
-
-  "nothing is held for a client's worker with headers of its own": {
-    *play(backlog) {
-      const { site } = backlog
-      yield* backlog.put(50)
-      site.start(({ work }) =>
-        RpcClient.withHeaders(
-          site.kind.worker(
-            work,
-            backlog.handler(() => undefined, work)
-          ),
-          { a: "b" }
-        )
-      )
-      yield* backlog.settle()
-      return { prompt: backlog.starts.filter(({ isPrompt }) => isPrompt), starts: backlog.starts.length }
-    },
-    expected: { prompt: [], starts: 50 },
-    differences: [{ where: { side: "local" }, because: "only calls have headers", gives: "does not apply" }]
-  },
-
-  "work that trickles in costs no more commits than with `prefetch: 0`": {
-    *play(backlog) {
-      let commits = 0
-      backlog.site.afterCommit = Effect.sync(() => void commits++)
-      const commitsWith = Effect.fnUntraced(function* (prefetch: number | undefined) {
-        const { stop } = backlog.work(undefined, { prefetch })
-        for (let i = 0; i < 38; i++) {
-          if (i === 30) commits = 0
-          yield* Effect.andThen(backlog.put(1), Effect.sleep(25))
-        }
-        return yield* Effect.as(stop, commits)
-      })
-      return { more: Math.max(0, (yield* commitsWith(undefined)) - (yield* commitsWith(0))), runs: backlog.runs() }
-    },
-    expected: { more: 0, runs: "0-75" }
-  },
-
-  "a worker holds no more than `prefetch`": {
-    *play(backlog) {
-      yield* backlog.put(60)
-      let held = 0
-      backlog.work(() => void (held = Math.max(held, backlog.held)), { prefetch: 6 })
-      yield* backlog.settle()
-      return { isWithin: held > 1 && held <= 6, runs: backlog.runs() }
-    },
-    expected: { isWithin: true, runs: "0-59" }
-  },
-
-  "a worker refuses an invalid `prefetch`": {
-    *play(backlog) {
-      const errors: Array<unknown> = []
-      for (const prefetch of [-1, 1.5, NaN, "8", true])
-        errors.push(yield* backlog.work(undefined, { prefetch }).outcome())
-      return { errors }
-    },
-    expected: { errors: Array(5).fill("InvalidInput") }
-  }
 }
 
 export const table: Record<string, Row> = { ...order, ...givingBack, ...crashes, ...controls, ...options }

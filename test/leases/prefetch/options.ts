@@ -1,0 +1,130 @@
+/** Rows like those of `table.ts`, for the option `prefetch` and for all else that turns prefetching off. */
+import { Effect, Exit } from "effect"
+import { RpcClient } from "effect/rpc"
+import type { Body } from "./Backlog.ts"
+import { notJobs, onlyItems, onlyJobs, type Row } from "./rows.ts"
+
+interface Off {
+  readonly collection?: object
+  readonly work?: object
+  readonly worker?: object
+  readonly body?: Body
+}
+
+/** The other rows show that such a backlog is prefetched without these options. */
+const off = ({ body, collection = {}, work, worker }: Off, differences: Row["differences"] = []): Row => ({
+  options: () => collection,
+  *play(backlog) {
+    yield* backlog.put(50, () => work)
+    let held = 0
+    backlog.work((...args) => {
+      held = Math.max(held, backlog.held)
+      return body?.(...args)
+    }, worker)
+    yield* backlog.settle()
+    return { held, starts: backlog.starts.length }
+  },
+  expected: { held: 0, starts: 50 },
+  differences
+})
+
+export const options: Record<string, Row> = {
+  "nothing is held with `prefetch: 0`": off({ worker: { prefetch: 0 } }),
+  "nothing is held for handlers of 6 ms": off({ body: () => Effect.sleep(6) }),
+  "nothing is held with `maxActive`": off({ collection: { maxActive: 50 } }, onlyJobs),
+  "nothing is held with a priority": off({ work: { priority: 1 } }, onlyJobs),
+  "nothing is held with `maxDeliveries`": off({ collection: { maxDeliveries: 36 } }, notJobs),
+  "nothing is held with `redeliverAfter: 0`": off({ collection: { redeliverAfter: 0 } }, notJobs),
+  "nothing is held in a priority queue": off({ collection: { first: "lowest" } }, onlyItems),
+  "nothing is held in a sliding queue": off({ collection: { capacity: 500, strategy: "sliding" } }, onlyItems),
+
+  "nothing is held in memory, where there is no round trip to save": {
+    *play(backlog) {
+      const { kind, work } = backlog.site
+      yield* backlog.put(50)
+      let held = 0
+      const handler = backlog.handler(() => void (held = Math.max(held, backlog.held)), work)
+      yield* Effect.forkChild(backlog.atOnce(kind.worker(work, handler)))
+      yield* backlog.settle()
+      return { held, starts: backlog.starts.length }
+    },
+    expected: { held: 0, starts: 50 },
+    differences: [{ where: { side: "remote" }, because: "a client is never in memory", gives: "does not apply" }]
+  },
+
+  "nothing is held for a client's worker with headers of its own": {
+    *play(backlog) {
+      const { site } = backlog
+      yield* backlog.put(50)
+      site.start(({ work }) =>
+        RpcClient.withHeaders(
+          site.kind.worker(
+            work,
+            backlog.handler(() => undefined, work)
+          ),
+          { a: "b" }
+        )
+      )
+      yield* backlog.settle()
+      return { prompt: backlog.starts.filter(({ isPrompt }) => isPrompt), starts: backlog.starts.length }
+    },
+    expected: { prompt: [], starts: 50 },
+    differences: [{ where: { side: "local" }, because: "only calls have headers", gives: "does not apply" }]
+  },
+
+  "nothing is held for a batch worker": {
+    *play(backlog) {
+      yield* backlog.put(80)
+      let [handled, held] = [0, 0]
+      const handler = (jobs: ReadonlyArray<unknown>) =>
+        Effect.sync(() => {
+          handled += jobs.length
+          held = Math.max(held, backlog.held - handled)
+          return jobs.map(() => Exit.void)
+        })
+      backlog.site.start(({ work }) => work.batchWorker(handler, { size: 2, wait: 0 }))
+      yield* Effect.sleep("2 seconds")
+      return { handled, isWithin: held <= 2 }
+    },
+    expected: { handled: 80, isWithin: true },
+    differences: onlyJobs
+  },
+
+  "work that trickles in costs no more commits than with `prefetch: 0`": {
+    *play(backlog) {
+      let commits = 0
+      backlog.site.afterCommit = Effect.sync(() => void commits++)
+      const commitsWith = Effect.fnUntraced(function* (prefetch: number | undefined) {
+        const { stop } = backlog.work(undefined, { prefetch })
+        for (let i = 0; i < 38; i++) {
+          if (i === 30) commits = 0
+          yield* Effect.andThen(backlog.put(1), Effect.sleep(25))
+        }
+        return yield* Effect.as(stop, commits)
+      })
+      return { more: Math.max(0, (yield* commitsWith(undefined)) - (yield* commitsWith(0))), runs: backlog.runs() }
+    },
+    expected: { more: 0, runs: "0-75" }
+  },
+
+  "a worker holds no more than `prefetch`": {
+    *play(backlog) {
+      yield* backlog.put(60)
+      let held = 0
+      backlog.work(() => void (held = Math.max(held, backlog.held)), { prefetch: 6 })
+      yield* backlog.settle()
+      return { isWithin: held > 1 && held <= 6, runs: backlog.runs() }
+    },
+    expected: { isWithin: true, runs: "0-59" }
+  },
+
+  "a worker refuses an invalid `prefetch`": {
+    *play(backlog) {
+      const errors: Array<unknown> = []
+      for (const prefetch of [-1, 1.5, NaN, "8", true])
+        errors.push(yield* backlog.work(undefined, { prefetch }).outcome())
+      return { errors }
+    },
+    expected: { errors: Array(5).fill("InvalidInput") }
+  }
+}
