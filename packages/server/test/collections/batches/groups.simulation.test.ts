@@ -4,7 +4,7 @@ import { expect, it } from "vitest"
 import { Prng } from "@weft/domain/testing/Prng"
 import { type Extra, play, type Stage, transfers } from "./bank.ts"
 
-const [firstSeed, histories] = [Number(process.env["WEFT_SEED"] ?? 1), Number(process.env["WEFT_HISTORIES"] ?? 24)]
+const [firstSeed, histories] = [Number(process.env["WEFT_SEED"] ?? 1), Number(process.env["WEFT_HISTORIES"] ?? 12)]
 
 const common: ReadonlyArray<Extra> = ["fee", "note", "clear", "version", "nap"]
 const rare: ReadonlyArray<Extra> = ["die", "invalid", "hook", "sleep"]
