@@ -147,7 +147,11 @@ export class Prefetch<H extends Prefetchable> {
 
   /** Returns how much to take now. `coming` is what earlier takes have got, and is not held yet. */
   wanted(coming = 0): number {
-    const room = this.capacity.concurrency - this.running + this.window - this.size - coming
+    const { concurrency, prefetch } = this.capacity
+    const ahead = this.size + coming
+    // The handlers continue while the take is in flight.
+    const left = Math.max(0, ahead - Math.floor((this.window * this.lastTakeMillis) / windowMillis))
+    const room = concurrency - this.running + Math.min(this.window - left, prefetch - ahead)
     // Smaller takes would cost more commits, and gain nothing.
     const isEnough = this.window > 0 && room >= Math.min(maxPrefetchBatch, this.window / 3)
     return isEnough ? Math.min(maxPrefetchBatch, room) : 0
@@ -165,12 +169,16 @@ export class Prefetch<H extends Prefetchable> {
     return generation !== this.generation
   }
 
+  /** Call this for a response that brings no work to hold. Returns its round trip. */
+  noteResponse({ sentMillis }: PrefetchTake): number {
+    return (this.lastTakeMillis = this.tick() - sentMillis)
+  }
+
   /** Holds the work that a take has got. */
   add(take: PrefetchTake, work: ReadonlyArray<H>): void {
-    const millis = this.tick() - take.sentMillis
     // A response that is much later than the one before may have waited, as for a handler that blocks the event loop.
-    const untilMillis = take.sentMillis + Math.min(millis, 2 * this.lastTakeMillis) + maxHeldMillis
-    this.lastTakeMillis = millis
+    const usualMillis = 2 * this.lastTakeMillis
+    const untilMillis = take.sentMillis + Math.min(this.noteResponse(take), usualMillis) + maxHeldMillis
     if (work.length === 0) return
     this.batches.push({ work, untilMillis, next: 0 })
     this.size += work.length

@@ -94,3 +94,24 @@ export interface DispatchResult<A, B> {
 
 /** Whether jobs start because of a dispatch. It must then check its session, and the queue's controls. */
 export const startsJobs = ({ count, step }: Dispatch<any, any>): boolean => count > 0 || step?.collects !== undefined
+
+/** Plans a dispatch that takes nothing, and so may be in flight beside another one. */
+export const onlyCompleting = <A, B>(
+  session: Sessions.Session,
+  succeeded: ReadonlyArray<Succeeded<A, B>>
+): Dispatch<A, B> => ({
+  session,
+  hasTicks: true,
+  readsFirst: false,
+  mayClose: false,
+  attempts: new Set(),
+  succeeded,
+  count: 0,
+  joinsIdle: false,
+  step: undefined,
+  recalls: [],
+  running: 0,
+  leaves: undefined,
+  started: undefined,
+  isHandedOver: false
+})

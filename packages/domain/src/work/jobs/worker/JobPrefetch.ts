@@ -4,7 +4,7 @@
  * A dispatch takes jobs without reading them, so it may get some that must not be prefetched. It therefore only
  * *reserves* them (`leases/reservations.ts`), and a crash counts for none. If all are fit, the next dispatch *collects*
  * them by dropping that reservation, and they may start. It also reserves the next jobs, so each commit still brings a
- * whole take. One dispatch is in flight at a time, and one that gives jobs back takes none. That keeps the order.
+ * whole take. One such dispatch is in flight at a time, and one that gives jobs back takes none. That keeps the order.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -42,6 +42,7 @@ interface Reserved<A> {
 export interface PrefetchStep<A> {
   /** How many jobs it reserves. */
   readonly count: number
+  /** Set if it reserves or collects. */
   readonly take?: PrefetchTake | undefined
   readonly collects?: Reserved<A> | undefined
   readonly cancels?: Reserved<A>
@@ -81,8 +82,8 @@ export class JobPrefetch<A> {
     if (held.surplus.length > 0) return { count: 0, returns: held.surplus.slice(0, maxPrefetchBatch) }
     if (reserved !== undefined && held.isRevoked(reserved.take)) return { count: 0, cancels: reserved }
     const count = isBacklog ? held.wanted(reserved?.count) : 0
-    if (count > 0) return { count, take: held.begin(), collects: reserved }
-    if (reserved !== undefined || completions >= maxPrefetchBatch) return { count, collects: reserved }
+    if (count > 0 || reserved !== undefined) return { count, take: held.begin(), collects: reserved }
+    if (completions >= maxPrefetchBatch) return { count }
     // The held jobs soon start or expire, so the completions don't wait for long.
     return held.size > 0 ? "wait" : undefined
   }
@@ -93,7 +94,7 @@ export class JobPrefetch<A> {
       keys.push(key)
       if (entry !== undefined) assume(tx, key, entry)
     }
-    if ((step.take ?? step.collects) === undefined) return
+    if (step.take === undefined) return
     const key = this.cells.cancelledRuns.wakeKeyOf(session.id)
     keys.push(key)
     assume(tx, key, this.cancelsCell)
@@ -107,7 +108,7 @@ export class JobPrefetch<A> {
     const { cells } = this
     const { collects, take } = step
     this.giveBack(tx, step)
-    if ((take ?? collects) === undefined) return 0
+    if (take === undefined) return 0
     const key = cells.cancelledRuns.wakeKeyOf(session.id)
     const [value, version] = [tx.get(key), tx.versionOf(key)]
     this.cancelsCell = value && { value, version }
@@ -141,12 +142,13 @@ export class JobPrefetch<A> {
   }
 
   /** Call this when a step has committed. `mayGoOn` is `false` if `write` has returned `undefined`. */
-  committed({ cancels, collects, returns = [] }: Omit<PrefetchStep<A>, "count">, mayGoOn: boolean): void {
+  committed({ cancels, collects, returns = [], take }: Omit<PrefetchStep<A>, "count">, mayGoOn: boolean): void {
     for (const { session } of this.held.surplus.splice(0, returns.length)) session.countJobs?.(-1)
     cancels?.session.countJobs?.(-cancels.count)
     if (!mayGoOn) return this.held.giveBack()
     if ((cancels ?? collects) !== undefined) this.reserved = undefined
-    if (collects !== undefined) this.held.add(collects.take, collects.jobs)
+    if (collects !== undefined) this.held.add(take!, collects.jobs)
+    else if (take !== undefined) this.held.noteResponse(take)
   }
 
   /** Whether all jobs of a take may be prefetched. This needs none of their values. */
