@@ -102,7 +102,8 @@ export const options: Record<string, Row> = {
         }
         return yield* Effect.as(stop, commits)
       })
-      return { more: Math.max(0, (yield* commitsWith(undefined)) - (yield* commitsWith(0))), runs: backlog.runs() }
+      const without = yield* commitsWith(0)
+      return { more: Math.max(0, (yield* commitsWith(undefined)) - without), runs: backlog.runs() }
     },
     expected: { more: 0, runs: "0-75" }
   },
