@@ -265,11 +265,10 @@ const givingBack: Record<string, Row> = {
         keys: [],
         ranges: [{ start, end: prefixEnd(start), limit: 9 }]
       })
-      const holds = [0, -1].map((jobs) => session.holdsAtMost(jobs))
       yield* stop
-      return { holds, reservations: ranges[0]!.filter(({ key }) => key.includes("prefetch")).length }
+      return { jobs: session.jobs, reservations: ranges[0]!.filter(({ key }) => key.includes("prefetch")).length }
     },
-    expected: { holds: [true, false], reservations: 0 },
+    expected: { jobs: 0, reservations: 0 },
     differences: onlyLocalJobs
   },
 
