@@ -9,11 +9,10 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { memoize } from "effect/Function"
-import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
-import { type Exchange, type Exchanged, FastParser, JsonCodec } from "@weft/domain/internal"
+import { type Exchange, type Exchanged, JsonCodec } from "@weft/domain/internal"
 import {
   closedWithoutDone,
   Decided,
@@ -123,21 +122,9 @@ export const leaseSchemas = <A, B>(item: Wire<A>, result: Wire<B>, error?: Wire<
   end: wire(endSchemaOf(result, error))
 })
 
-type Parser = (input: any) => Effect.Effect<any, unknown>
-
-const orElse =
-  (fast: (input: unknown) => Option.Option<unknown>, slow: Parser): Parser =>
-  (input) => {
-    const parsed = fast(input)
-    return Option.isSome(parsed) ? Effect.succeed(parsed.value) : slow(input)
-  }
-
 const codecOf = /* @__PURE__ */ memoize((schema: Wire<any>) => {
   const codec = JsonCodec.of(schema)
-  return {
-    decode: orElse(FastParser.decodeOption(codec), Schema.decodeEffect(codec)),
-    encode: orElse(FastParser.encodeOption(codec), Schema.encodeEffect(codec))
-  }
+  return { decode: Schema.decodeEffect(codec), encode: Schema.encodeEffect(codec) }
 })
 
 /** Returns the JSON of an end, unless that is invalid, or its Schema needs an effect. */
