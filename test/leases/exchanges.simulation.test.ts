@@ -5,11 +5,13 @@ import { RpcSerialization } from "effect/rpc/RpcSerialization"
 import { describe, expect, it } from "vitest"
 import { DJobs, Lock, Migrations, Store, Tx } from "@weft/domain"
 import { ClientSessions } from "@weft/domain/internal"
+import { unavailable } from "@weft/domain/internal/errors"
 import { Collections } from "@weft/server"
 import * as Permissions from "@weft/server/Permissions"
 import { Remote } from "../../packages/server/src/client/Remote.ts"
 import type { LocalJobs } from "../../packages/server/src/collections/jobs/jobs.ts"
 import { tcpTransport } from "../../packages/server/src/client/transport/nodeTransports.ts"
+import { takenIn } from "../../packages/server/src/collections/leases/exchanges.ts"
 import { wire } from "../../packages/server/src/protocol/Wire.ts"
 import { tokenOf } from "../../packages/server/test/client/simulation/Cluster.ts"
 import { type SimulatedApi, withApi } from "../../packages/server/test/support/simulatedApi.ts"
@@ -25,7 +27,12 @@ const alone = RpcClient.withHeaders({ alone: "yes" })
 
 /** A server that is 1 ms away from its store, and a client with the API `ofClient`. */
 const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: any, ofClient = api) {
-  yield* site.serve("one", 1)
+  const store = { isDown: () => false }
+  yield* site.serve("one", 1, (own) => ({
+    ...own,
+    commit: (requests) =>
+      Effect.suspend(() => (store.isDown() ? Effect.fail(unavailable("Down")) : own.commit(requests)))
+  }))
   const client = yield* site.connect("one", {}, ofClient)
   const remote: any = Collections.remote(ofClient)
   const local = (step: Step) => site.local(step) as Effect.Effect<any, unknown>
@@ -35,6 +42,7 @@ const setUp = Effect.fnUntraced(function* (site: SimulatedApi, kind: Kind, api: 
     local,
     remote,
     started,
+    store,
     start: (step: Step) => client.start(step as Effect.Effect<any, unknown>),
     put: (values: ReadonlyArray<string>) =>
       local(Tx.transact(Effect.forEach(values, (value) => kind.put(api.work, value)))),
@@ -319,6 +327,57 @@ describe.each(Object.entries({ items, tuples, jobs }))("exchanges of %s", (kindN
       { user: "ada", server: { users: { ada: Redacted.make(tokenOf("ada")) } } }
     ))
 
+  it("a user gets something by a prefetch only with the permission", () =>
+    onStage(
+      function* (stage) {
+        const allow = (write: string) =>
+          stage.local(Permissions.permissions.set("ada", { read: ["work"], write: [write] }))
+        yield* Effect.andThen(stage.put(numbers(2)), allow("other"))
+        const send = yield* byHand(stage)
+        const prefetch = { want: 1, isPrefetch: true }
+        expect(outcomeOf(yield* Effect.exit(send("lease", 1, prefetch)))).toBe("Denied MissingPermission")
+        expect(takenIn(yield* send("end", 2, prefetch))).toEqual([])
+        yield* Effect.andThen(allow("work"), Effect.sleep(100))
+        expect(takenIn(yield* send("lease", 3, prefetch))).toHaveLength(1)
+      },
+      { user: "ada", server: { users: { ada: Redacted.make(tokenOf("ada")) } } }
+    ))
+
+  if (kindName === "items")
+    it.each([0, 1])("a prefetch with %i ends that fails in an outage costs no delivery, and stops no worker", (ends) =>
+      onStage(function* ({ exchanges, noting, put, remote, start, started, store }) {
+        const hasSent = (test: (payload: any) => boolean) =>
+          exchanges().some(({ payload }) => test(decodePayload(payload)))
+        let [hasFailed, isSealed] = [false, false]
+        store.isDown = () => {
+          if (started.length < 32 || isSealed) return false
+          hasFailed ||= hasSent((sent) => sent.isPrefetch === true && sent.ends.length === ends)
+          isSealed = hasSent(({ keep }) => keep === 0)
+          return hasFailed && !isSealed
+        }
+        yield* put(numbers(80))
+        yield* start(
+          kind.worker(
+            remote.work,
+            noting(() => Effect.sleep(0.1))
+          )
+        )
+        yield* Effect.sleep(5_000)
+        expect([isSealed, started]).toEqual([true, numbers(80).map((n) => `${n} 1`)])
+      })
+    )
+
+  if (kindName !== "jobs")
+    it("a prefetch ends before a value of over half the store's limit", () =>
+      onStage(
+        function* (stage) {
+          yield* stage.put(["0", "1".padEnd(3_500), "2", "3"])
+          const send = yield* byHand(stage)
+          expect(takenIn(yield* send("end", 1, { want: 3, isPrefetch: true }))).toHaveLength(1)
+        },
+        { limits: { valueBytes: 6_000 } }
+      ))
+
   /** Returns how many pieces of endless work each of four workers runs, after eight have arrived. */
   const spread = (count: number, gapMillis: number) =>
     onStage(function* ({ put, remote }, { connect }) {
@@ -371,6 +430,20 @@ describe.each(Object.entries({ items, tuples, jobs }))("exchanges of %s", (kindN
       yield* Effect.sleep(12)
       expect(started).toHaveLength(4)
     }))
+})
+
+it("a client stops prefetching while over 256 of its ends are unconfirmed", () => {
+  const retry = Schedule.tap(Schedule.recurs(1), () => Effect.never)
+  const api = { work: DJobs.make("work", { value: Schema.String, retry }) }
+  return withApi(api, function* (site) {
+    const { noting, put, remote, start, started } = yield* setUp(site, jobs, api)
+    yield* put(numbers(400))
+    const handler = noting(({ value }) => (Number(value) < 40 ? Effect.void : Effect.fail("503")))
+    yield* start(jobs.worker(remote.work, handler, { prefetch: 32, grace: 0 }))
+    yield* Effect.sleep(1_000)
+    expect(started.length - 40).toBeGreaterThan(256)
+    expect(started.length - 40).toBeLessThanOrEqual(256 + 2 * 33)
+  })
 })
 
 describe("exchanges of jobs with results", () => {

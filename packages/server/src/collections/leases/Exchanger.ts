@@ -541,7 +541,8 @@ export class Exchanger<A, B> {
       if (ends.length === 0 && !SessionLost.is(error)) {
         // The cast is right, because the session was not lost.
         if (takers.length === 1) return wake(takers[0]!, Effect.failCause(cause as Cause.Cause<StoreError>))
-        this.maxTakes = Math.ceil(takers.length / 2)
+        // A prefetch has no takers.
+        if (takers.length > 1) this.maxTakes = Math.ceil(takers.length / 2)
         return takers.forEach((taker) => wake(taker, Effect.succeed("retryAlone")))
       }
       if (ended.length > 0 || hasCode(error, "Dropped")) resolveAll(ends, ended)
