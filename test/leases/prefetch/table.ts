@@ -2,7 +2,7 @@
  * What a worker promises although it prefetches (`leases/Prefetch.ts`). As in `../table.ts`, a row is a situation with its
  * expected result, and a column may differ only for a stated reason. `Backlog.flow` proves that work is held.
  */
-import { Duration, Effect, Fiber, Option, Schedule, Schema } from "effect"
+import { Duration, Effect, Fiber, Option, Schedule, Scheduler, Schema } from "effect"
 import { Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { cleanupPrefix } from "@weft/domain/core/sessions/SessionCells"
@@ -120,6 +120,22 @@ const order: Record<string, Row> = {
       return { peak, ran: backlog.order.toSorted((a, b) => a - b).join() === range(0, count).join() }
     },
     expected: { peak: 4, ran: true }
+  },
+
+  "each job is completed once, wherever the fibers of its worker yield": {
+    *play(backlog) {
+      const { site } = backlog
+      yield* backlog.put(300)
+      site.start(({ work }) => {
+        const worker = work.worker(() => Effect.yieldNow, { concurrency: 8 })
+        return Effect.provideService(worker, Scheduler.MaxOpsBeforeYield, 11)
+      })
+      yield* until(() => backlog.waiting === 0, { pause: Effect.sleep(20) })
+      yield* Effect.sleep(50)
+      return { active: (yield* backlog.atOnce(site.work.counts)).active, logs: site.logs }
+    },
+    expected: { active: 0, logs: [] },
+    differences: onlyLocalJobs
   },
 
   "the last work waits in the store until a handler is free": {

@@ -49,7 +49,8 @@ export interface Dispatch<A, B> {
   /** Whether the dispatch completes the last jobs of the worker, and closes the session unless it takes more. */
   readonly mayClose: boolean
   readonly attempts: Set<object>
-  readonly succeeded: ReadonlyArray<Succeeded<A, B>>
+  /** Final only once the commit begins. Until then, another dispatch may complete these jobs. */
+  succeeded: ReadonlyArray<Succeeded<A, B>>
   /** How many jobs to take. `joinsIdle` says whether the dispatch also joins the idle workers. */
   readonly count: number
   readonly joinsIdle: boolean
