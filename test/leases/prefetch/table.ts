@@ -2,8 +2,8 @@
  * What a worker promises although it prefetches (`leases/Prefetch.ts`). As in `../table.ts`, a row is a situation with its
  * expected result, and a column may differ only for a stated reason. `Backlog.flow` proves that work is held.
  */
-import { Duration, Effect, Fiber, Option, Schedule, Scheduler, Schema } from "effect"
-import { Store } from "@weft/domain"
+import { Duration, Effect, Fiber, Option, Schedule, Scheduler, Schema, Stream } from "effect"
+import { Archive, Store } from "@weft/domain"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { cleanupPrefix } from "@weft/domain/core/sessions/SessionCells"
 import { until } from "@weft/domain/test/until"
@@ -19,6 +19,7 @@ import {
   lostReply,
   maxHeldMillis,
   notJobs,
+  onlyItems,
   onlyJobs,
   onlyLocalJobs,
   retryDelayed,
@@ -136,6 +137,18 @@ const order: Record<string, Row> = {
     },
     expected: { active: 0, logs: [] },
     differences: onlyLocalJobs
+  },
+
+  "an export shows no error for held items": {
+    *play(backlog) {
+      yield* backlog.put()
+      yield* backlog.flow({ act: () => Effect.sleep(10) })
+      const lines = yield* backlog.atOnce(Stream.runCollect(Archive.export([backlog.site.work])))
+      const text: string = lines.join("")
+      return { hasLeased: text.includes('"deliveries":1'), hasError: text.includes('"failure":"') }
+    },
+    expected: { hasLeased: true, hasError: false },
+    differences: onlyItems
   },
 
   "the last work waits in the store until a handler is free": {

@@ -16,6 +16,7 @@ import { listEndKey } from "../../data/collections/base/Items.ts"
 import type { Description } from "../../data/collections/base/Description.ts"
 import type { CounterCells, Period } from "../../data/collections/counters/CounterCells.ts"
 import { markerKeyOf } from "../../data/collections/doc/DocMigration.ts"
+import { isPrefetched } from "../../data/leases/redelivery.ts"
 import * as JsonCodec from "../../data/schema/json/JsonCodec.ts"
 import type { QueueCells } from "../../data/collections/queue/QueueCells.ts"
 import { KeyOf, StampSchema } from "../../data/schema/keys/Key.ts"
@@ -236,7 +237,8 @@ const queueLayout = (base: Collection<any>, cells: QueueCells): Layout => {
     pathOf: wholeValue,
     read: ({ key, value }) => {
       const order = cells.storedOrderOf(key)
-      const { crashes, deliveries, error: failure } = historyOf(value)
+      const { crashes, deliveries, error } = historyOf(value)
+      const failure = isPrefetched(value) ? undefined : error
       return {
         value,
         ...(order === 0 ? {} : { order }),
