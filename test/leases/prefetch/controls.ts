@@ -158,6 +158,20 @@ export const controls: Record<string, Row> = {
     { concurrency: 4 }
   ),
 
+  "after a pause, a removal of the waiting jobs misses none that was held": {
+    *play(backlog) {
+      const { work } = backlog.site
+      yield* backlog.put()
+      const { n } = yield* backlog.flow({ act: () => Effect.sleep("10 seconds") })
+      yield* backlog.atOnce(work.pause)
+      const removed: number = yield* backlog.atOnce(work.removeAll("waiting"))
+      yield* backlog.settle()
+      return { missed: count - (n + 1) - removed, waiting: backlog.waiting }
+    },
+    expected: { missed: 0, waiting: 0 },
+    differences: onlyJobs
+  },
+
   "a reserved job does not start after a cancel elsewhere": whileReserved((work, last) => work.cancel(`${last}`)),
   "a reserved job does not start after a pause elsewhere": whileReserved((work) => work.pause),
   "a reserved job does not overtake an urgent one from elsewhere": whileReserved(urgent),
