@@ -8,8 +8,10 @@
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { Attempt } from "../../stm/kernel/Attempt.ts"
+import { restartExit } from "../../stm/kernel/bailouts.ts"
 import type { RunningTransaction } from "../../stm/kernel/RunningTransaction.ts"
 import { attemptOf } from "../../stm/context/currentAttempt.ts"
+import { refuseSharing } from "../../stm/operations/sharedCommits.ts"
 
 interface Acquisition {
   readonly request: string
@@ -36,6 +38,7 @@ export class TakenTokens {
       const owner = attemptOf(caller)
       // A fiber that has outlived its transaction would reuse its own acquisition forever.
       if (owner === undefined || isDiscarded(owner)) return take
+      if (refuseSharing(owner)) return restartExit
       const acquisitions = this.acquisitions.get(owner.transaction) ?? new Set()
       this.acquisitions.set(owner.transaction, acquisitions)
       const id = JSON.stringify(request)

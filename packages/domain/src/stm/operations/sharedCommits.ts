@@ -3,8 +3,10 @@ import { type JournalEntry, WriteKind } from "../../core/commits/JournalEntry.ts
 import type { Key } from "../../core/keys/Key.ts"
 import { typeBytes } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { typeId } from "../../core/typeId.ts"
 import { NestedLimits } from "../contention/NestedLimits.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
+import type { Participant } from "../kernel/Participant.ts"
 
 /** Whether a key is of a collection's content. Streams don't show its other cells, such as its size. */
 const isContent = (key: Key): boolean => key.charCodeAt(decodePart(key, 0).next) === typeBytes.true
@@ -29,3 +31,27 @@ export const dependsOn = ({ journal }: Attempt, { journal: earlier }: Attempt): 
 /** The others would wait for its effects of `Tx.onCommit`. Nested limits would count their conflicts and their time. */
 export const needsOwnTransaction = ({ hooks, transaction }: Attempt): boolean =>
   hooks?.some(({ allowsRequeue }) => allowsRequeue !== true) === true || transaction.find(NestedLimits.is) !== undefined
+
+/** Marks a transaction whose branches stand for transactions of their own. */
+class Sharing implements Participant {
+  static readonly is = typeId(this, "Sharing")
+  isRefused = false
+
+  beforeBody(): undefined {}
+}
+
+/** Marks a transaction as shared. Returns `false` if a branch of an earlier attempt has refused that. */
+export const beginSharing = ({ transaction }: Attempt): boolean =>
+  !(transaction.find(Sharing.is) ?? transaction.join(new Sharing())).isRefused
+
+/**
+ * Aborts the attempt of a shared transaction, and returns whether it was one. Call this before an effect that must happen
+ * once per transaction, because a branch of a shared one may run again in another.
+ */
+export const refuseSharing = ({ root, transaction }: Attempt): boolean => {
+  const sharing = transaction.find(Sharing.is)
+  if (sharing === undefined) return false
+  sharing.isRefused = true
+  root.abort({ _tag: "Restart", reason: "a call in a batch needed a transaction of its own" })
+  return true
+}

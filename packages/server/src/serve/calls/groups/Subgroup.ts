@@ -17,6 +17,7 @@ import {
   asOwnSide,
   type Attempt,
   attemptOf,
+  beginSharing,
   isBailout,
   dependsOn,
   needsOwnTransaction,
@@ -108,6 +109,7 @@ export class Subgroup {
   /** Runs the calls, and returns the state of the group after them. */
   run(): AnyEffect<State> {
     const { from, group, results } = this
+    if (!beginSharing(this.attempt)) return Effect.succeed("stopped")
     const all = Effect.forEach(group.calls.slice(from), (text, i) => this.call(text, i), {
       concurrency: "unbounded",
       discard: true
