@@ -49,6 +49,8 @@ export interface Group {
   readonly causes: Array<Cause.Cause<unknown> | undefined>
   /** For how long its bodies have kept the process busy. */
   busyMillis: number
+  /** How often a body has run without joining its subgroup, and without fetching data for its next run. */
+  wastedRuns: number
   /** The attempt of its last subgroup, if that had only one call. */
   lastSingle: Attempt | undefined
   /** How many calls of the function in a row have depended on the one before. */
@@ -97,6 +99,7 @@ export class Subgroup {
   private readonly fibers: Array<Fiber.Fiber<unknown, unknown>> = []
   private readonly turns: Array<((turn: Effect.Effect<void>) => void) | undefined> = []
   private isStopped = false
+  private begunCalls = 0
 
   constructor(group: Group, attempt: Attempt, from: number, isSingle: boolean, usedLength: number) {
     this.group = group
@@ -110,6 +113,8 @@ export class Subgroup {
   run(): AnyEffect<State> {
     const { from, group, results } = this
     if (!beginSharing(this.attempt)) return Effect.succeed("stopped")
+    const { transaction } = this.attempt
+    const { roundTrips } = transaction
     const all = Effect.forEach(group.calls.slice(from), (text, i) => this.call(text, i), {
       concurrency: "unbounded",
       discard: true
@@ -117,6 +122,7 @@ export class Subgroup {
     const ended = Effect.catch(Effect.raceFirst(asOwnSide(all), this.untilSlow(patience.checks)), () => Effect.void)
     return Effect.map(ended, () => {
       group.lastSingle = results.length === 1 ? this.attempt : undefined
+      if (transaction.roundTrips === roundTrips) group.wastedRuns += Math.max(0, this.begunCalls - results.length)
       if (results.length > 1) group.streak.length = 0
       if (results.length === 0) return "stopped"
       return from + results.length === group.calls.length ? "complete" : this.isStopped ? "stopped" : "open"
@@ -154,11 +160,17 @@ export class Subgroup {
 
   /** Runs one call. Fails if it can't join, which interrupts the later ones. */
   private call(text: string, index: number): AnyEffect<void> {
+    const { group } = this
+    const begin = () => {
+      if (this.isFull || group.busyMillis > maxBusyMillis) return leftOut
+      this.begunCalls = Math.max(this.begunCalls, index + 1)
+      return Effect.flatMapEager(group.decode(text), (payload) => this.join(payload, index))
+    }
     const joined = Effect.withFiber((fiber) => {
       this.fibers[index] = fiber
       if (text === absent) return Effect.map(this.turn(index), () => this.add(index, absent))
-      if (this.isFull || this.group.busyMillis > maxBusyMillis) return leftOut
-      return Effect.flatMapEager(this.group.decode(text), (payload) => this.join(payload, index))
+      // Otherwise bodies that pause and share a key would all run again in each subgroup.
+      return group.wastedRuns > group.calls.length ? Effect.flatMapEager(this.turn(index), begin) : begin()
     })
     return Effect.matchCauseEffect(joined, {
       onSuccess: () => {

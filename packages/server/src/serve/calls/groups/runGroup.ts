@@ -122,6 +122,7 @@ class GroupCopy implements Group {
   readonly streak: Group["streak"]
   lastSingle: Group["lastSingle"]
   busyMillis = 0
+  wastedRuns = 0
   deadlineMillis = Infinity
 
   constructor(
