@@ -63,7 +63,7 @@ const checkDeclarations = (files: ReadonlyArray<string>): boolean => {
   const undocumented = files.filter((file) => !/^(\/\*\*|#!)/.test(readFileSync(file, "utf8")))
   for (const file of undocumented) console.log(`${pathOf(file)} does not begin with the docstring of its module`)
   // Effect's RPC uses the DOM's `Transferable`.
-  const compilerOptions = { skipLibCheck: false, noEmit: true, lib: ["ES2024", "DOM"] }
+  const compilerOptions = { skipLibCheck: false, noEmit: true, lib: ["ES2025", "DOM"] }
   const project = { extends: "../../tsconfig.base.json", compilerOptions, files }
   writeFileSync(join(consumer, "tsconfig.json"), JSON.stringify(project))
   return run(consumer, "tsc", ["--checkers", "1"]) && undocumented.length === 0

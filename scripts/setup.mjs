@@ -20,11 +20,10 @@ import { homedir } from "node:os"
 import { delimiter, dirname, join, resolve } from "node:path"
 import { fileURLToPath } from "node:url"
 
-/** The first version of each supported major before 26. The SQLite of older ones can corrupt a file store. */
-const NODE_MINIMUMS = { 22: "22.22.3", 24: "24.15.0" }
+const MIN_NODE = 26
 
 /** The build of Node that is installed beside an older one. */
-const OWN_NODE = "nodejs=24.16.0"
+const OWN_NODE = "nodejs=26.10.0"
 
 /** `npm ci` runs this script again. That run does nothing, because its failure would look like one of npm. */
 const IS_NESTED = "SETUP_IS_RUNNING"
@@ -89,11 +88,7 @@ const versionOf = (program) => {
   return status === 0 ? stdout.trim().replace(/^v/, "") : undefined
 }
 
-const isSupported = (version = "0.0") => {
-  const major = Number.parseInt(version)
-  const minimum = NODE_MINIMUMS[major]
-  return minimum === undefined ? major >= 26 : version.localeCompare(minimum, "en", { numeric: true }) >= 0
-}
+const isSupported = (version = "0") => Number.parseInt(version) >= MIN_NODE
 
 /** Leaves out the Node in node_modules, which an install deletes. */
 const nodesOnPath = () =>
@@ -121,7 +116,7 @@ const managedNodes = () => {
     .filter((node) => existsSync(node))
 }
 
-const advice = "Install Node 24 from https://nodejs.org, then run the command again."
+const advice = `Install Node ${MIN_NODE} from https://nodejs.org, then run the command again.`
 
 const useNode = (node) => {
   mkdirSync(dirname(localNode), { recursive: true })
@@ -150,7 +145,7 @@ const prepare = () => {
     if (!isInstalled()) install()
     return
   }
-  const problem = `weft: this is Node ${version}, and Weft needs ${Object.values(NODE_MINIMUMS).join("+, ")}+ or 26+.`
+  const problem = `weft: this is Node ${version}, and Weft needs Node ${MIN_NODE} or later.`
   const newer = [...others, ...managedNodes()].find((node) => isSupported(versionOf(node)))
   if (newer === undefined && (isWindows || versionOf("micromamba") === undefined)) fail(problem, advice)
   console.error(`${problem} This clone will use ${newer ?? `conda-forge's ${OWN_NODE}`}.`)

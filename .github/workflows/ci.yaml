@@ -35,7 +35,7 @@ jobs:
     timeout-minutes: 45
     # `.ci/run` needs Debian and root. Some tests make network namespaces and trace processes.
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --init --privileged --shm-size 4g
     env:
       FLAG: ${{ github.event.schedule == '17 4 * * *' && '--search' || (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag') && '--all' || '' }}
@@ -66,7 +66,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      image: node:24-bookworm
+      image: node:26-bookworm
       options: --init --privileged --shm-size 4g
     steps:
       - uses: actions/checkout@v4
@@ -82,9 +82,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { name: oldest Node, os: ubuntu-latest, node: "22.22.3" }
-          - { name: macOS, os: macos-latest, node: "24" }
-          - { name: newest Effect, os: ubuntu-latest, node: "24", effect: "4" }
+          - { name: macOS, os: macos-latest }
+          - { name: newest Effect, os: ubuntu-latest, effect: "4" }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     steps:
@@ -93,7 +92,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: ${{ matrix.node }}
+          node-version: "26"
       - run: npm ci
       # Each workspace pins Effect's packages. All must move together, or the tests would load two copies.
       - if: matrix.effect

@@ -26,7 +26,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v4
         with:
-          node-version: "24"
+          node-version: "26"
       - run: npm ci
       - name: Check that the files have the version of the tag
         run: |
@@ -55,10 +55,10 @@ jobs:
     permissions:
       id-token: write
     steps:
-      # Trusted publishing needs npm 11.5.1 or later, which comes with Node 24.
+      # Trusted publishing needs npm 11.5.1 or later, which comes with Node 26.
       - uses: actions/setup-node@v4
         with:
-          node-version: "24"
+          node-version: "26"
       - uses: actions/download-artifact@v4
         with:
           name: packages

@@ -110,20 +110,20 @@ const program = (file: string, script: string): string => {
 }
 
 describe("setup with a Node that is too old", () => {
-  it.each(["20.20.2", "22.22.2", "23.11.0", "24.9.0"])(
+  it.each(["20.20.2", "24.16.0", "25.9.0"])(
     "%s: installs nothing, and gives one piece of advice",
     (version) => {
       const folder = clone(installs)
       const { output, status } = run(folder, [program(join(folder, "old/node"), `echo v${version}`)])
       assert.strictEqual(status, 1)
-      assert.match(output, new RegExp(`^weft: this is Node ${version}, .*\\nInstall Node 24 .*\\n$`))
+      assert.match(output, new RegExp(`^weft: this is Node ${version}, .*\\nInstall Node 26 .*\\n$`))
       assert.isFalse(existsSync(join(folder, "node_modules")))
     }
   )
 
-  it.each(["later/node", ".nvm/versions/node/v22.22.3/bin/node"])("uses a newer Node in %s", (newer) => {
+  it.each(["later/node", ".nvm/versions/node/v26.0.0/bin/node"])("uses a newer Node in %s", (newer) => {
     const folder = clone(installs)
-    program(join(folder, newer), "echo v22.22.3")
+    program(join(folder, newer), "echo v26.0.0")
     const path = [program(join(folder, "old/node"), "echo v20.20.2"), join(folder, "later")]
     assert.strictEqual(run(folder, path).status, 0)
     assert.strictEqual(realpathSync(join(folder, "node_modules/.bin/node")), join(folder, newer))
@@ -136,7 +136,7 @@ describe("setup with a Node that is too old", () => {
     program(join(folder, "old/micromamba"), `test "$1" = --version`)
     const { output, status } = run(folder, [program(join(folder, "old/node"), "echo v20.20.2")])
     assert.strictEqual(status, 1)
-    assert.match(output, /micromamba could not install .*\nInstall Node 24 .*\n$/)
+    assert.match(output, /micromamba could not install .*\nInstall Node 26 .*\n$/)
   })
 })
 

@@ -1,14 +1,14 @@
 #!/usr/bin/env node
 /**
  * Starts the command-line program `weft`. It keeps its compiled code in the user's own cache, which halves the processor time of later
- * starts. Node 20 has no such cache.
+ * starts.
  */
-import * as module from "node:module"
+import { enableCompileCache } from "node:module"
 import { homedir } from "node:os"
 import { join } from "node:path"
 import { setFlagsFromString } from "node:v8"
 
-module.enableCompileCache?.(join(homedir(), ".cache", "weft"))
+enableCompileCache(join(homedir(), ".cache", "weft"))
 // A query makes much short-lived garbage. On a large machine, V8 would grow its young generation to 128 MB for it, and
 // collect the old one late. That doubles the memory of the process, although less than 50 MB are alive.
 if (process.argv[2] === "query") setFlagsFromString("--semi-space-growth-factor=1")

@@ -1,15 +1,8 @@
-/**
- * Opens SQLite databases. `node:sqlite` is loaded at the first use, because Node 20 does not have it: importing this
- * package works there, and only opening a file store fails.
- */
+/** Opens SQLite databases. `node:sqlite` is loaded at the first use, so that other stores work in a runtime without it. */
 import type * as Sqlite from "node:sqlite"
 import { invalidInput } from "@weft/domain/internal/errors"
 
-const supportedNodes = "Node 22 from 22.22.3, Node 24 from 24.15, or Node 26 or later"
-
-/**
- * Opens a database. Throws a `StoreError` if this Node has no `node:sqlite`, or one without the calls that Weft needs.
- */
+/** Opens a database. Throws a `StoreError` if the runtime has no `node:sqlite` with the calls that Weft needs. */
 export const connect = (file: string, options: Sqlite.DatabaseSyncOptions): Sqlite.DatabaseSync => {
   const sqlite = process.getBuiltinModule("node:sqlite") as typeof Sqlite | undefined
   if (sqlite !== undefined && "setReturnArrays" in sqlite.StatementSync.prototype) {
@@ -19,7 +12,7 @@ export const connect = (file: string, options: Sqlite.DatabaseSyncOptions): Sqli
     return database
   }
   throw invalidInput(
-    `The file store needs ${supportedNodes}. This is Node ${process.versions.node}. Nothing was opened. Use a newer Node.`
+    `The file store needs Node 26 or later. This is Node ${process.versions.node}. Nothing was opened. Use a newer Node.`
   )
 }
 
@@ -39,6 +32,6 @@ export const refuseWalResetBug = (file: string): void => {
   if (major > 3 || minor > 51 || patch >= (firstFixedPatch[minor] ?? Infinity)) return
   throw invalidInput(
     `This Node has SQLite ${version}, whose WAL-reset bug can corrupt a file that several processes use. The store in ${file} was not opened. ` +
-      `Use a Node with SQLite 3.51.3 or later: ${supportedNodes}. Or stop all its processes, and give each the setting journal=rollback, which is slower. Both keep the data.`
+      `Use a Node with SQLite 3.51.3 or later, such as an official build of Node 26. Or stop all its processes, and give each the setting journal=rollback, which is slower. Both keep the data.`
   )
 }

@@ -4,7 +4,7 @@
  * promises that a transaction awaits (`promisesInBody.ts`).
  *
  * The list is in Node's `AsyncLocalStorage`, which Effect restores whenever it resumes a fiber. The storage is made at
- * the first use, because before Node 24 it slows down all promises. A browser has none, so its list stays empty.
+ * the first use. A browser has none, so its list stays empty.
  */
 import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"

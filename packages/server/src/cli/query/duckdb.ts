@@ -58,7 +58,7 @@ export const seal = "SET enable_external_access = false"
 export const open = Effect.gen(function* () {
   const driver = yield* Effect.promise(importDriver)
   if (typeof driver === "string")
-    return yield* refuse(`\`weft query\` ${driver}. Nothing was read. Run: npm install @duckdb/node-api@2.0.0-r.1`)
+    return yield* refuse(`\`weft query\` ${driver}. Nothing was read. Run: npm install @duckdb/node-api@2.0.1-r.2`)
   // The package prints times with the offset that this machine has today, whatever the setting says.
   driver.DuckDBTimestampTZValue.timezoneOffsetInMinutes = 0
   const folder = yield* privateFolder(tmpdir())

@@ -257,12 +257,10 @@ const ambiguousOf = (
 /** Names the type tags of a union. Members with the same name are numbered in their order. */
 const tagNamesOf = (members: ReadonlyArray<AST>, isAlwaysTagged: (member: AST) => boolean, rules: Rules): TagNames => {
   const ambiguous = ambiguousOf(members, isAlwaysTagged, rules)
-  // This runs when Weft is imported. Node 20 has no `Map.groupBy`, and must get as far as the advice to upgrade it.
-  const byName = new Map<string, ReadonlyArray<AST>>()
-  for (const member of members.filter((each) => ambiguous.has(each))) {
-    const name = nameOf(member)
-    byName.set(name, [...(byName.get(name) ?? []), member])
-  }
+  const byName = Map.groupBy(
+    members.filter((each) => ambiguous.has(each)),
+    (member) => nameOf(member)
+  )
   return new Map(
     [...byName].flatMap(([name, same]) => same.map((member, i) => [member, i === 0 ? name : `${name} ${i + 1}`]))
   )
