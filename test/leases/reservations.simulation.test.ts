@@ -252,6 +252,30 @@ describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) =>
       })
     )
 
+  if (kindName === "jobs")
+    it(
+      "a job that a prefetch has only reserved uses up nothing of its group's rate",
+      onStage(function* ({ compete, connect, local, note, untilRuns }) {
+        yield* compete
+        const group = { key: "rated", concurrency: 3, rateLimit: { max: 3, per: "1 hour" } }
+        yield* local(api.work.addMany(["a", "b", "c"].map((value) => ({ value, group }))))
+        for (const server of ["s0", "s1"]) yield* (yield* connect([server])).start(note, 384)
+        yield* untilRuns(values.length + 3, soon)
+      })
+    )
+
+  if (kindName === "items")
+    it(
+      "a clear of several transactions removes reserved items",
+      onStage(function* ({ afterReservation, compete, local, runs, startOn }) {
+        yield* compete
+        const before = runs.length
+        afterReservation(local(Effect.andThen(api.work.offerAll(Array(1_024).fill("more")), api.work.clear)))
+        yield* Effect.andThen(startOn("s0"), Effect.sleep(200))
+        expect([runs.length, yield* local(api.work.size)]).toEqual([before, 0])
+      })
+    )
+
   it(
     "one server never reserves, and needs one commit for the slots of a worker",
     onStage(function* ({ counts, startOn, untilRuns }) {

@@ -1,5 +1,6 @@
 /** Rows like those of `table.ts`, for calls that change what starts next: cancels, pauses, limits and urgent jobs. */
 import { Effect, Option } from "effect"
+import { until } from "@weft/domain/test/until"
 import type { Step } from "../../outages/table.ts"
 import { type Backlog, type Body, count, range, warm } from "./Backlog.ts"
 import { all, maxHeldMillis, onlyItems, onlyJobs, onlyLocalJobs, type Row, slower } from "./rows.ts"
@@ -91,6 +92,16 @@ export const controls: Record<string, Row> = {
     "",
     onlyItems
   ),
+  "a clear of several transactions removes what is prefetched between them": {
+    *play(backlog) {
+      yield* backlog.put(1_200)
+      yield* backlog.flow({ later: () => (backlog.waiting < 200 ? Effect.never : undefined) })
+      yield* Effect.andThen(backlog.site.run(backlog.site.work.clear), backlog.settle())
+      return { waiting: backlog.waiting }
+    },
+    expected: { waiting: 0 },
+    differences: onlyItems
+  },
   "a clear of held items frees their room once": {
     options: () => ({ capacity: count, strategy: "dropping" }),
     *play(backlog) {
@@ -192,6 +203,24 @@ export const controls: Record<string, Row> = {
     },
     expected: { completes: ["LeaseLost"], state: "cancelled", runs: all },
     differences: onlyJobs
+  },
+
+  "a take that a stop interrupts uses up nothing of a group's rate": {
+    *play(backlog) {
+      yield* backlog.put(3, () => ({ group: { key: "rated", concurrency: 3, rateLimit: { max: 3, per: "1 hour" } } }))
+      const { stop } = backlog.work(undefined, { concurrency: 3 })
+      backlog.site.afterCommit = Effect.suspend(() => (backlog.waiting < 3 ? Effect.sleep(5) : Effect.void))
+      yield* Effect.andThen(
+        until(() => backlog.waiting < 3, { pause: Effect.sleep(1), maxPauses: 1_000 }),
+        stop
+      )
+      const before = backlog.runs()
+      backlog.work()
+      yield* backlog.settle()
+      return { before, runs: backlog.runs() }
+    },
+    expected: { before: "", runs: "0-2" },
+    differences: onlyLocalJobs
   },
 
   "jobs that are given back use up nothing of their group's rate": {

@@ -1,8 +1,11 @@
 /** Rows like those of `table.ts`, for the option `prefetch` and for all else that turns prefetching off. */
 import { Effect, Exit } from "effect"
 import { RpcClient } from "effect/rpc"
+import { Store } from "@weft/domain"
+import { LocalWork, localWork } from "../../../packages/domain/src/data/leases/LocalWork.ts"
+import { SharedPermits } from "../../../packages/domain/src/work/jobs/worker/SharedPermits.ts"
 import type { Body } from "./Backlog.ts"
-import { notJobs, onlyItems, onlyJobs, type Row } from "./rows.ts"
+import { notJobs, onlyItems, onlyJobs, onlyLocalJobs, type Row } from "./rows.ts"
 
 interface Off {
   readonly collection?: object
@@ -37,6 +40,22 @@ export const options: Record<string, Row> = {
   "nothing is held with `redeliverAfter: 0`": off({ collection: { redeliverAfter: 0 } }, notJobs),
   "nothing is held in a priority queue": off({ collection: { first: "lowest" } }, onlyItems),
   "nothing is held in a sliding queue": off({ collection: { capacity: 500, strategy: "sliding" } }, onlyItems),
+  "nothing is held with the permits of partitions": off({ worker: { permits: new SharedPermits(50) } }, onlyLocalJobs),
+
+  "nothing is held in a tenant's store": {
+    *play(backlog) {
+      const { site } = backlog
+      yield* backlog.put(50)
+      let held = 0
+      const handler = backlog.handler(() => void (held = Math.max(held, backlog.held)), site.work)
+      const asTenant = Store.useSync(({ engine }) => localWork.set(engine, new LocalWork()))
+      site.start(({ work }) => Effect.andThen(asTenant, site.kind.worker(work, handler)))
+      yield* backlog.settle()
+      return { held, starts: backlog.starts.length }
+    },
+    expected: { held: 0, starts: 50 },
+    differences: [{ where: { side: "remote" }, because: "a client opens no tenant", gives: "does not apply" }]
+  },
 
   "nothing is held in memory, where there is no round trip to save": {
     *play(backlog) {

@@ -34,6 +34,10 @@ export const onlyLocalJobs: ReadonlyArray<Difference> = [
   { where: { side: "remote" }, because: "a client's take reads its jobs, and reserves none", gives: "does not apply" }
 ]
 
+export const onlyRemote: ReadonlyArray<Difference> = [
+  { where: { side: "local" }, because: "it has no server", gives: "does not apply" }
+]
+
 /** Makes the work last, so that what is held would start for long. */
 export const slower: Body = () => Effect.sleep(2)
 

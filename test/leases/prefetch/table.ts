@@ -22,6 +22,7 @@ import {
   onlyItems,
   onlyJobs,
   onlyLocalJobs,
+  onlyRemote,
   retryDelayed,
   type Row,
   slower,
@@ -85,7 +86,7 @@ const order: Record<string, Row> = {
       return { runs: backlog.runs() }
     },
     expected: { runs: all },
-    differences: [{ where: { side: "local" }, because: "it has no server", gives: "does not apply" }]
+    differences: onlyRemote
   },
 
   "work that the worker can't read is left to others, and the rest keeps its order": {
@@ -103,13 +104,29 @@ const order: Record<string, Row> = {
       )
       yield* backlog.settle()
       const [runs, hasPrefetched] = [backlog.runs(), backlog.starts.some(({ isPrompt }) => isPrompt)]
-      return { runs, hasPrefetched, newer: yield* backlog.site.next() }
+      return { runs, hasPrefetched, levels: [...backlog.site.levels], newer: yield* backlog.site.next() }
     },
     expected: {
       runs: `0-${count - 11} ${count - 9}-${count - 1}`,
       hasPrefetched: true,
+      levels: ["Warn"],
       newer: `${count - 10}${" ".repeat(10)}1`
     }
+  },
+
+  "the first prefetch from a store that is 30 ms away is not given back": {
+    *play(backlog) {
+      backlog.site.storeMillis = 15
+      yield* backlog.put(60)
+      backlog.work()
+      yield* backlog.settle(500)
+      return { hasPrefetched: backlog.starts.some(({ isPrompt }) => isPrompt), runs: backlog.runs() }
+    },
+    expected: { hasPrefetched: true, runs: "0-59" },
+    differences: [
+      ...without("only a reservation measures the round trip before work is held", "items", "tuples"),
+      { where: { side: "remote" }, because: "a client reserves nothing", gives: "does not apply" }
+    ]
   },
 
   "no more handlers run than the concurrency allows": {
@@ -220,6 +237,20 @@ const givingBack: Record<string, Row> = {
       return { isDoubled: streak >= 63 }
     },
     expected: { isDoubled: true }
+  },
+
+  "one commit gives back at most 128": {
+    *play(backlog) {
+      yield* backlog.put(720)
+      let [most, waiting] = [0, Infinity]
+      const note = Effect.sync(() => void (most = Math.max(most, -waiting + (waiting = backlog.waiting))))
+      backlog.site.afterCommit = note
+      backlog.work((n) => (n === 400 ? Effect.never : Effect.sleep(0.03)))
+      yield* backlog.settle()
+      return { most, held: backlog.held }
+    },
+    expected: { most: 128, held: 0 },
+    differences: [{ where: { side: "remote" }, because: "each exchange has that limit", gives: "does not apply" }]
   },
 
   "a stop starts nothing more, leaves nothing leased, and costs no attempt": {
@@ -358,6 +389,24 @@ const neverHeld = (options: (kind: Column["kind"]) => object, differences?: Row[
   differences: differences ?? []
 })
 
+/**
+ * A client's machine sleeps for an hour while the response to a prefetch waits, and `act` runs meanwhile. Returns the
+ * first work of that response.
+ */
+const oversleep = Effect.fnUntraced(function* (backlog: Backlog, act: Step) {
+  yield* backlog.put()
+  const { host } = yield* backlog.flow()
+  const { site, waiting } = backlog
+  site.afterCommit = Effect.suspend(() => {
+    if (backlog.waiting === waiting) return Effect.void
+    site.afterCommit = Effect.void
+    host.aheadMillis += 3_600_000
+    return Effect.orDie(Effect.asVoid(backlog.atOnce(act)))
+  })
+  yield* backlog.settle(200)
+  return count - waiting
+})
+
 const crashes: Record<string, Row> = {
   "after a crash, all that was held runs at once and in order, as a second attempt": {
     *play(backlog) {
@@ -429,6 +478,25 @@ const crashes: Record<string, Row> = {
       return { ran: new Set(backlog.order).size, waiting: backlog.waiting }
     },
     expected: { ran: count, waiting: 0 }
+  },
+
+  "a client that has slept starts nothing that it has prefetched under an ended session": {
+    *play(backlog) {
+      const first = yield* oversleep(backlog, endSessions)
+      return { numbers: backlog.starts.filter(({ n }) => n === first).map(({ number }) => number) }
+    },
+    expected: { numbers: [2] },
+    differences: onlyRemote
+  },
+
+  "a client that has slept skips the items that were cleared meanwhile, and continues": {
+    *play(backlog) {
+      const first = yield* oversleep(backlog, backlog.site.work.clear)
+      yield* Effect.andThen(backlog.put(1), backlog.settle())
+      return { later: backlog.order.filter((n) => !(n < first)), logs: backlog.site.logs }
+    },
+    expected: { later: [count], logs: [] },
+    differences: [...onlyItems, ...onlyRemote]
   },
 
   "work that has had a crash is not held again": {

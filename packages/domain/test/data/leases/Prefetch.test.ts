@@ -114,6 +114,19 @@ it("a take is for at least a third of the window, and at most 128", () => {
   expect([large.run(1_024), large.prefetch.wanted(), large.prefetch.wanted(773)]).toEqual([900, 128, 128])
 })
 
+it("a take also replaces what the handlers finish during its round trip, but stays within `prefetch`", () => {
+  const wantedAfter = (takeMillis: number, prefetch: number) => {
+    const stage = setUp({ prefetch })
+    stage.run(32)
+    stage.hold(Array(20).fill(0), takeMillis)
+    return stage.prefetch.wanted()
+  }
+  // The window is 32, and one handler is free.
+  expect([wantedAfter(0, 384), wantedAfter(2.1, 384), wantedAfter(30, 384), wantedAfter(30, 40)]).toEqual([
+    13, 21, 33, 21
+  ])
+})
+
 it("work is held for 20 ms after its response, unless that has taken twice as long as the one before", () => {
   const startsAfter = (takeMillis: number, millis: number) => {
     const { hold, pass, prefetch } = setUp()
