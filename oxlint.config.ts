@@ -306,6 +306,8 @@ export default defineConfig({
     "no-await-in-loop": "off",
     "no-underscore-dangle": "off",
     "no-unused-expressions": "off",
+    // It misses each use in `Effect.gen({ self: this }, …)`.
+    "no-unused-private-class-members": "off",
     "no-extend-native": "error",
     "import/no-unassigned-import": "off",
     "import/namespace": "off",

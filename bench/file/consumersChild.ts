@@ -9,5 +9,5 @@ export const queue = DQueue.make("shared", { value: Schema.Int })
 if (process.argv[1] === import.meta.filename) {
   const [, , file, fibers, seconds] = process.argv as [string, string, string, string, string]
   await onFile(file, measureTogether(queue.take, { fibers: Number(fibers), seconds: Number(seconds) }))
-  process.disconnect()
+  process.disconnect!()
 }

@@ -26,5 +26,5 @@ const run = (fibers: number, seconds: number) => {
 if (process.argv[1] === import.meta.filename) {
   const [, , file, fibers, seconds] = process.argv as [string, string, string, string, string]
   await onFile(file, run(Number(fibers), Number(seconds)))
-  process.disconnect()
+  process.disconnect!()
 }

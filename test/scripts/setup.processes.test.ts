@@ -110,16 +110,13 @@ const program = (file: string, script: string): string => {
 }
 
 describe("setup with a Node that is too old", () => {
-  it.each(["20.20.2", "24.16.0", "25.9.0"])(
-    "%s: installs nothing, and gives one piece of advice",
-    (version) => {
-      const folder = clone(installs)
-      const { output, status } = run(folder, [program(join(folder, "old/node"), `echo v${version}`)])
-      assert.strictEqual(status, 1)
-      assert.match(output, new RegExp(`^weft: this is Node ${version}, .*\\nInstall Node 26 .*\\n$`))
-      assert.isFalse(existsSync(join(folder, "node_modules")))
-    }
-  )
+  it.each(["20.20.2", "24.16.0", "25.9.0"])("%s: installs nothing, and gives one piece of advice", (version) => {
+    const folder = clone(installs)
+    const { output, status } = run(folder, [program(join(folder, "old/node"), `echo v${version}`)])
+    assert.strictEqual(status, 1)
+    assert.match(output, new RegExp(`^weft: this is Node ${version}, .*\\nInstall Node 26 .*\\n$`))
+    assert.isFalse(existsSync(join(folder, "node_modules")))
+  })
 
   it.each(["later/node", ".nvm/versions/node/v26.0.0/bin/node"])("uses a newer Node in %s", (newer) => {
     const folder = clone(installs)

@@ -62,4 +62,4 @@ if (Exit.isFailure(exit)) {
   process.stderr.write(error instanceof Error && "_tag" in error ? error.message : Cause.pretty(exit.cause))
   process.exitCode = 1
 }
-if (process.connected) process.disconnect()
+if (process.connected) process.disconnect!()

@@ -104,7 +104,7 @@ const connect = (): Connection => {
     listen: (onMessage) => void process.on("message", decodeFor(onMessage)),
     close: () => {
       process.off("disconnect", exitAsOrphan)
-      process.disconnect()
+      process.disconnect!()
     }
   }
 }

@@ -67,4 +67,4 @@ await Effect.runPromise(
   main.pipe(Effect.provide(Store.layer(FileBackend.layer({ path }))), Effect.provideService(Sessions.Lease, "1 second"))
 )
 process.off("disconnect", orphaned)
-process.send!(counts, () => process.disconnect())
+process.send!(counts, () => process.disconnect!())

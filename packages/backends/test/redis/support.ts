@@ -139,7 +139,7 @@ export const addressOf = (
       const proxy = net.createServer((socket) => {
         const server = net.connect(target().port, "127.0.0.1")
         socket.on("error", () => server.destroy()).pipe(server)
-        server.on("data", (reply) => void socket.write(change(reply)))
+        server.on("data", (reply: Buffer) => void socket.write(change(reply)))
         server.on("error", () => socket.destroy()).on("end", () => socket.end())
       })
       proxy.listen(0, "127.0.0.1", () => resume(Effect.succeed(proxy)))

@@ -109,5 +109,5 @@ if (process.argv[1] === import.meta.filename) {
     Effect.forEach([...waiting], (worker) => work(worker, started(worker)), { concurrency: "unbounded" })
   )
   process.off("disconnect", orphaned)
-  process.send!("done", () => process.disconnect())
+  process.send!("done", () => process.disconnect!())
 }

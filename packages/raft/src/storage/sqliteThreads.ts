@@ -147,6 +147,6 @@ export const openInWorker = (file: string): Promise<LogThread> =>
       })
       decodeAll(hello.entries, (entries) => resolve({ restored: { ...hello.restored, entries }, submit }))
     })
-    worker.on("error", (error) => failAll(`the thread of the log failed: ${error.message}`))
+    worker.on("error", (error: Error) => failAll(`the thread of the log failed: ${error.message}`))
     worker.on("exit", (code) => failAll(`the thread of the log exited with code ${code}`))
   })

@@ -30,7 +30,7 @@ const slowLink = (port: number) =>
         last = client
         kept = Buffer.alloc(0)
         const upstream = net.connect(port, "127.0.0.1")
-        upstream.on("data", (bytes) => {
+        upstream.on("data", (bytes: Buffer) => {
           if (isSlow) kept = Buffer.concat([kept, bytes])
           else client.write(bytes)
         })

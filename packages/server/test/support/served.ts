@@ -80,7 +80,7 @@ export const recorder = (port: number, sent: Array<Buffer>) =>
       Effect.callback<net.Server>((resume) => {
         const server = net.createServer((client) => {
           const upstream = net.connect(port, "127.0.0.1")
-          client.on("data", (bytes) => sent.push(bytes)).on("error", () => upstream.destroy())
+          client.on("data", (bytes: Buffer) => sent.push(bytes)).on("error", () => upstream.destroy())
           upstream.on("error", () => client.destroy())
           client.pipe(upstream).pipe(client)
         })

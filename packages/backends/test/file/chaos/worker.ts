@@ -34,4 +34,4 @@ const main = Effect.gen(function* () {
 
 await Effect.runPromise(Effect.provide(main, Store.layer(FileBackend.layer({ path, journal }))))
 process.off("disconnect", orphaned)
-process.disconnect()
+process.disconnect!()

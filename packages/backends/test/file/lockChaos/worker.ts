@@ -51,4 +51,4 @@ const tally = await Effect.runPromise(Effect.provide(main, Store.layer(FileBacke
 clearInterval(telling)
 await new Promise<void>((go) => process.send!({ tally, done: asked - told }, () => go()))
 process.off("disconnect", orphaned)
-process.disconnect()
+process.disconnect!()

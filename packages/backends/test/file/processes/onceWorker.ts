@@ -98,5 +98,5 @@ if (process.argv[1] === import.meta.filename) {
   const backend = Layer.effect(Backend, Effect.map(FileBackend.make({ path, journal }), mortal))
   await Effect.runPromise(Effect.provide(main, Store.layer(backend)))
   process.off("disconnect", orphaned)
-  process.disconnect()
+  process.disconnect!()
 }

@@ -118,11 +118,11 @@ export const startProxy = Effect.fnUntraced(function* (url: string) {
     let fault: Fault | undefined
     client.on("close", () => fault === "delayed" || upstream.end())
     upstream.on("close", () => client.destroy())
-    upstream.on("data", (bytes) => {
+    upstream.on("data", (bytes: Buffer) => {
       if (fault === undefined) client.write(bytes)
       else if (fault === "unanswered") client.destroy()
     })
-    client.on("data", (bytes) => {
+    client.on("data", (bytes: Buffer) => {
       if (cut?.text.test(bytes.toString("latin1")) === true) {
         client[cut.how]()
         cut = undefined

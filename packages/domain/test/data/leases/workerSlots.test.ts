@@ -2,7 +2,8 @@
 import { Effect, Exit, Fiber, Logger, Schema } from "effect"
 import { expect, it } from "vitest"
 import { runUntilStopped } from "../../../src/data/leases/workerLifecycle.ts"
-import { handleNext, type SlotLeases } from "../../../src/data/leases/workerSlots.ts"
+import type { SlotLeases } from "../../../src/data/leases/SlotLeases.ts"
+import { handleNext } from "../../../src/data/leases/workerSlots.ts"
 import { DQueue, Store } from "../../../src/index.ts"
 import { Sim } from "../../../testing/Sim.ts"
 

@@ -198,6 +198,7 @@ describe("a check of the application", () => {
   class NewClass extends Schema.Class<NewClass>("Checked")(New.check(isValid)) {}
 
   it.each([
+    // @effect-diagnostics-next-line schemaClassObjectLiteral:off -- the rows share a type, but this one has structs
     ["struct", mapOf(Old.check(isValid)), mapOf(New.check(isValid)), { n: 2 }, { n: 1, x: "" }],
     ["class", mapOf(OldClass), mapOf(NewClass), new OldClass({ n: 2 }), new NewClass({ n: 1, x: "" })]
   ])("prevents the merge of a %s with a new field, and `check` reports that", (_, old, next, edited, stored) =>

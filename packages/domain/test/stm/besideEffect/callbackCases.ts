@@ -159,7 +159,8 @@ export const cases: Record<string, Case> = {
       await here.transaction(async (run) => {
         await run(set("a", delay))
         let later = Promise.resolve()
-        for (let i = 0; i < delay; i++) later = i < 8 ? later.then() : later.then(() => new Promise(setImmediate))
+        for (let i = 0; i < delay; i++)
+          later = i < 8 ? later.then() : later.then(() => new Promise((resolve) => setImmediate(resolve)))
         const writes = [map.getOrSet(keys[0], () => 1), set(keys[1], 1)]
         calls = writes.map((write) => outcomeOf(later.then(() => run(write))))
       })

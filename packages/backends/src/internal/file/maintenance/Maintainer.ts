@@ -29,7 +29,9 @@ export const runTask = (task: Task, isShort = false): Effect.Effect<Integrity, S
     const worker = new Worker(workerCode, options)
     const { threadId } = worker
     worker.once("message", finish)
-    worker.once("error", (error) => resume(Effect.fail(rebuildError({ _tag: "Unavailable", message: error.message }))))
+    worker.once("error", (error: Error) =>
+      resume(Effect.fail(rebuildError({ _tag: "Unavailable", message: error.message })))
+    )
     return Effect.promise(async () => {
       await worker.terminate()
       cleanUp(input, threadId)
