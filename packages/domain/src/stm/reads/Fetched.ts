@@ -6,6 +6,7 @@
  */
 import type { Cell, Entry, Range, ReadReply } from "../../core/commits/Commit.ts"
 import { concat, noReads, rangeName, readPartOf, type Reads } from "../../core/commits/Reads.ts"
+import { isSame } from "../../core/commits/sameReads.ts"
 import { type Channel, channelsOfReads } from "../../core/keys/Channels.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import type { ChangedReads } from "../kernel/AbortReason.ts"
@@ -99,6 +100,15 @@ export class Fetched {
     return { keys: changed.filter((key) => this.cells.has(key)), ranges }
   }
 
+  /** Returns those of `ranges` that were fetched, and have other entries `now`. */
+  outdatedAmong(ranges: ReadonlyArray<Range>, now: ReadReply["ranges"]): ReadonlyArray<Range> {
+    return ranges.filter((range, i) => {
+      const before = this.ranges.get(rangeName(range))
+      if (before === undefined) return false
+      return !isSame(range.reverse === true ? now[i]!.toReversed() : now[i]!, { ...range, entries: before.entries })
+    })
+  }
+
   /**
    * Notes that a move of the snapshot would drop these fetched ranges, and returns those that were lost too often. A
    * suspended operation has nothing in the read set. If it reads the head of an index and then fetches that entry, a
@@ -108,12 +118,25 @@ export class Fetched {
     const ranges = lost.flatMap((range) => {
       const name = rangeName(range)
       const { entries, origin } = this.ranges.get(name)!
-      if (!origin.wasAwaited) return []
-      const count = ((this.losses ??= new Map()).get(name) ?? 0) + 1
-      this.losses.set(name, count)
-      return count > maxLosses ? [readPartOf(range, entries)] : []
+      return origin.wasAwaited && this.countLoss(name) > maxLosses ? [readPartOf(range, entries)] : []
     })
     return ranges.length > 0 ? { keys: [], ranges } : undefined
+  }
+
+  private countLoss(name: string): number {
+    const count = ((this.losses ??= new Map()).get(name) ?? 0) + 1
+    this.losses.set(name, count)
+    return count
+  }
+
+  /**
+   * Returns the names of the `lost` ranges that a check should not keep, although it has fetched them again. No operation would wait
+   * for them otherwise, so `countLosses` would miss one that still needs them.
+   */
+  lostTooOften(lost: ReadonlyArray<Range>): ReadonlyArray<string> {
+    return lost
+      .map(rangeName)
+      .filter((name) => !this.ranges.get(name)!.origin.wasAwaited && this.countLoss(name) > maxLosses)
   }
 
   /**
