@@ -151,7 +151,9 @@ export interface Failure<out F = unknown> {
  * What happened to the job `id`. `atMillis` is the store's time. An event is also a position to resume from.
  *
  * - `Added`: it is new, and in this `state`.
- * - `Started`, `Progress`: a run has begun, or has reported.
+ * - `Started`: a worker has taken it. If the worker stops, or gives back what it has prefetched, `Waiting` follows, and
+ *   the handler may not have run.
+ * - `Progress`: a run has reported.
  * - `Failed`: a run has failed or crashed. `Delayed`, `Waiting` or `Dead` follows.
  * - `Waiting`, `Delayed`, `Blocked`, `Completed`, `Dead`, `Cancelled`: it has entered this state.
  * - `Removed`: it was removed by a caller, or because its retention period ended. If the queue keeps no completed jobs,
