@@ -143,6 +143,24 @@ describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
     }
   )
 
+  it("the note of a prefetch does not stand in for an error that is too large to store", async () => {
+    const program = Effect.gen(function* () {
+      const server = MemoryBackend.make({ limits: { valueBytes: 1_200 } })
+      const { run } = yield* FarStore.openProcess(FarStore.remote(server, { there: Effect.sleep(1) }))
+      const options = { value: Schema.String, redeliverAfter: 5_000 }
+      const [work, strict] = [kind.make(options), kind.make({ ...options, maxDeliveries: 2 })]
+      const fail = Effect.fail("€".repeat(500))
+      yield* run(Effect.forEach(Array.range(0, 99), (i) => kind.put(work, `${i}`)))
+      const worker = kind.worker(work, ({ value }) => (value === "90" ? fail : Effect.void))
+      yield* Effect.timeoutOption(run(worker), "1 second")
+      yield* Effect.ignore(run(kind.ways.process!(strict, () => fail)))
+      return yield* run(kind.deadLetters(strict))
+    })
+    // The cast is right, because each step has got its store.
+    const quiet = Effect.provide(Effect.scoped(program), Logger.layer([])) as Effect.Effect<unknown>
+    expect(await new Sim().run(quiet)).toEqual([undefined])
+  })
+
   it("16 slots need one commit and a few reads for 16 items", async () => {
     const [few, many] = [await play(kind, { slots: 16, count: 96 }), await play(kind, { slots: 16, count: 192 })]
     expect([many.handled, many.commits - few.commits]).toEqual([192, 6])

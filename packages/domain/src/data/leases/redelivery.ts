@@ -148,8 +148,8 @@ export const afterStoredDelivery = (
   const before = historyOf(stored)
   const { history, next } = afterDelivery(before, end, terms)
   const changed = withHistory(stored, history)
-  const value =
-    changed.size <= limitsOf(tx).valueBytes ? changed : withHistory(stored, { ...history, error: before.error })
+  const error = hasPrefetchNote(before.deliveries, before.error) ? undefined : before.error
+  const value = changed.size <= limitsOf(tx).valueBytes ? changed : withHistory(stored, { ...history, error })
   if (typeof end === "object" && "seed" in end) end.recovery.note(tx, () => ({ ...namesOf(work), next }))
   else if (next === "dead") {
     // A user of the raw store may have written any keys into a cleanup action.
