@@ -386,6 +386,20 @@ describe("a call in a batch", () => {
       { server: { maxCalls: count }, storeMillis: 10 }
     ))
 
+  it.each([
+    ["writes", (i: number): Work => set.add(i)],
+    ["reads", (i: number): Work => set.has(i)]
+  ])("of %s does not exceed maxCalls, and its first calls still run", (_, call) =>
+    withClient(
+      function* ({ sent, use }) {
+        const outcomes = yield* use(together(Array.makeBy(count, (i) => outcomeOf(call(i)))))
+        const ran = outcomes.filter((outcome) => outcome !== "Overloaded").length
+        expect([sent.includes(batchTag), ran > 4, ran < count]).toEqual([true, true, true])
+      },
+      { server: { maxCalls: 6 }, storeMillis: 10 }
+    )
+  )
+
   it("does not fail because the conflicts of another key have used up the store's retries", () =>
     withClient(
       function* ({ local, sent, use }) {

@@ -17,6 +17,7 @@ import { type Caller, callerOf, currentCaller } from "../../auth/Caller.ts"
 import { needsOf, permitted, permittedStream, type Target } from "../../auth/permitted.ts"
 import { refusals } from "../../auth/refusals.ts"
 import { reportDenial } from "../../auth/withRefusals.ts"
+import { cancelled } from "../../collections/batches/batches.ts"
 import { isWithdrawal } from "../../protocol/calls/callId.ts"
 import { type Order, orderHeader, orderOf } from "../../protocol/calls/callOrder.ts"
 import { payloadBytes } from "../../protocol/calls/payloadBytes.ts"
@@ -230,12 +231,15 @@ export const guards = (limits: WorkLimits): Guards => {
           const caller = callerOf(fiber)
           const singleCall = workOf(name, withdraws ? "withdrawal" : lane, target?.storeKey, caller, payload, call)
           const calls = target?.sizeOf?.(payload) || 1
-          const work = calls === 1 ? singleCall : { ...singleCall, weight: calls, calls }
+          const whole = calls === 1 ? singleCall : { ...singleCall, weight: calls, calls }
+          // The client of a cancelled batch sends each call alone, so that only those beyond the limit fail.
+          const isCancelled = calls > 1 && workload.fitsInPart(whole)
+          const work = isCancelled ? singleCall : whole
           const findBreaker = target?.circuitBreakerOf?.(payload)
           const response = admit(workload, work, findBreaker, isRepeatable, (callLane, permit) => {
             isUnderLoad = callLane.isBusy
             const request = lane === "keepAlive" && workload.isOverloaded(work) ? { ...call, isOverloaded: true } : call
-            const body = handler(payload, request, authorizerOf(caller, target))
+            const body = handler(isCancelled ? cancelled(payload) : payload, request, authorizerOf(caller, target))
             const run = isReadByUser(caller, target) ? Effect.provideService(body, IsYielding, true) : body
             return target?.kind === "function" ? asFunction(run, call, callLane, permit, fiber) : run
           })

@@ -193,10 +193,16 @@ export class Workload {
     return this.hasMaxCalls({ ...work, lane: "wait" }) || lanes.some((lane) => lane.isOverloaded)
   }
 
+  /** Whether `maxCalls` admits some calls of a batch, but not all. */
+  fitsInPart(work: Work): boolean {
+    return this.hasMaxCalls(work) && !this.hasMaxCalls({ ...work, calls: 1 })
+  }
+
+  /** Whether the connection would have `maxCalls` before the last call of `work`. */
   private hasMaxCalls(work: Work): boolean {
-    const { connection, store } = work
-    const calls = shareOf(competingCalls(work, connection.of(store)), competingCalls(work, connection.all))
-    return calls >= this.limits.maxCalls
+    const { calls = 1, connection, store } = work
+    const before = shareOf(competingCalls(work, connection.of(store)), competingCalls(work, connection.all))
+    return before + calls - 1 >= this.limits.maxCalls
   }
 
   /** Counts a stream until it ends. */
