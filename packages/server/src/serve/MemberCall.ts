@@ -1,5 +1,6 @@
 /** What the operation of a member may ask of its server (`collectionHandlers.ts`). */
 import * as Effect from "effect/Effect"
+import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import { Description, IsReleasing, IsYielding, outsideTransactions, withReservedTime } from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
@@ -41,6 +42,8 @@ export interface Serving {
   readonly router: Router
   /** `undefined` if no member runs in partitions. */
   readonly watches: PartitionWatches | undefined
+  /** Closes when the server stops. */
+  readonly scope: Scope.Scope
 }
 
 /**

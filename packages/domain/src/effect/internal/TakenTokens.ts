@@ -36,9 +36,9 @@ export class TakenTokens {
   once<A, E>(request: unknown, take: Effect.Effect<A, E>, isRefusal: (result: A) => boolean): Effect.Effect<A, E> {
     return Effect.withFiber((caller) => {
       const owner = attemptOf(caller)
+      if (owner !== undefined && refuseSharing(owner)) return restartExit
       // A fiber that has outlived its transaction would reuse its own acquisition forever.
       if (owner === undefined || isDiscarded(owner)) return take
-      if (refuseSharing(owner)) return restartExit
       const acquisitions = this.acquisitions.get(owner.transaction) ?? new Set()
       this.acquisitions.set(owner.transaction, acquisitions)
       const id = JSON.stringify(request)

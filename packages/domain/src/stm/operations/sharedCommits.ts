@@ -48,9 +48,13 @@ export const beginSharing = ({ transaction }: Attempt): boolean =>
  * Aborts the attempt of a shared transaction, and returns whether it was one. Call this before an effect that must happen
  * once per transaction, because a branch of a shared one may run again in another.
  */
-export const refuseSharing = ({ root, transaction }: Attempt): boolean => {
+export const refuseSharing = ({ isAborted, root, transaction }: Attempt): boolean => {
   const sharing = transaction.find(Sharing.is)
   if (sharing === undefined) return false
+  // This branch runs again anyway, and the others may be committing without it.
+  if (isAborted) return true
+  // The caller is a fiber that has outlived its transaction.
+  if (!root.active) return false
   sharing.isRefused = true
   root.abort({ _tag: "Restart", reason: "a call in a batch needed a transaction of its own" })
   return true

@@ -42,6 +42,8 @@ export interface Call {
   readonly pipelined?: PipelinedCall | undefined
   /** Set for a keep-alive call that runs although the server is refusing other calls for their load. */
   readonly isOverloaded?: boolean | undefined
+  /** Set for a batch. Counts a fiber that may outlive it as one more call of its connection. */
+  readonly countUntilEnd?: ((fiber: Fiber.Fiber<unknown, unknown>) => void) | undefined
 }
 
 /** Describes the operation that a guard wraps. */
@@ -190,6 +192,13 @@ const makeWorkOf = (workload: Workload) => {
   }
 }
 
+/** Adds what the handler of a batch or of a keep-alive call needs of the limits. */
+const requestOf = (workload: Workload, work: Work, target: GuardedTarget | undefined, call: Call): Call => {
+  if (target?.sizeOf !== undefined)
+    return { ...call, countUntilEnd: (fiber) => workload.countUntilEnd({ ...work, calls: 1, bytes: 0 }, fiber) }
+  return work.lane === "keepAlive" && workload.isOverloaded(work) ? { ...call, isOverloaded: true } : call
+}
+
 /** Runs the call of a function, which may be slow or wait, so that it holds up no other call of its lane. */
 const asFunction = <A, E, R>(
   run: Effect.Effect<A, E, R>,
@@ -231,14 +240,13 @@ export const guards = (limits: WorkLimits): Guards => {
           const caller = callerOf(fiber)
           const singleCall = workOf(name, withdraws ? "withdrawal" : lane, target?.storeKey, caller, payload, call)
           const calls = target?.sizeOf?.(payload) || 1
-          const whole = calls === 1 ? singleCall : { ...singleCall, weight: calls, calls }
           // The client of a cancelled batch sends each call alone, so that only those beyond the limit fail.
-          const isCancelled = calls > 1 && workload.fitsInPart(whole)
-          const work = isCancelled ? singleCall : whole
+          const isCancelled = calls > 1 && workload.fitsInPart({ ...singleCall, calls })
+          const work = calls === 1 || isCancelled ? singleCall : { ...singleCall, weight: calls, calls }
           const findBreaker = target?.circuitBreakerOf?.(payload)
           const response = admit(workload, work, findBreaker, isRepeatable, (callLane, permit) => {
             isUnderLoad = callLane.isBusy
-            const request = lane === "keepAlive" && workload.isOverloaded(work) ? { ...call, isOverloaded: true } : call
+            const request = requestOf(workload, work, target, call)
             const body = handler(isCancelled ? cancelled(payload) : payload, request, authorizerOf(caller, target))
             const run = isReadByUser(caller, target) ? Effect.provideService(body, IsYielding, true) : body
             return target?.kind === "function" ? asFunction(run, call, callLane, permit, fiber) : run

@@ -205,6 +205,13 @@ export class Workload {
     return before + calls - 1 >= this.limits.maxCalls
   }
 
+  /** Counts work that runs already, and so can't be refused, until its fiber ends. */
+  countUntilEnd(work: Work, fiber: AnyFiber): void {
+    const lane = this.laneOf(work, fiber)
+    this.add(work, lane, 1)
+    fiber.addObserver(() => this.add(work, lane, -1))
+  }
+
   /** Counts a stream until it ends. */
   stream<A, R>(work: Work, self: Stream.Stream<A, StoreError, R>): Stream.Stream<A, StoreError, R> {
     const counted = Effect.withFiber((fiber) => {

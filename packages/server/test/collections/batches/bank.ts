@@ -31,6 +31,7 @@ const extras = {
   nap: () => Effect.sleep(2),
   sleep: () => Effect.sleep(200),
   hang: () => Effect.sleep(15_000),
+  acquire: (id: number) => Effect.uninterruptible(Effect.andThen(Effect.sleep(200), notes.set(1, id))),
   wait: () => Effect.flatMap(gate.get, Tx.check),
   open: () => gate.set(true),
   die: () => Effect.die("a bug"),

@@ -7,7 +7,7 @@ import { type Extra, play, type Stage, transfers } from "./bank.ts"
 const [firstSeed, histories] = [Number(process.env["WEFT_SEED"] ?? 1), Number(process.env["WEFT_HISTORIES"] ?? 12)]
 
 const common: ReadonlyArray<Extra> = ["fee", "note", "clear", "version", "nap"]
-const rare: ReadonlyArray<Extra> = ["die", "invalid", "hook", "sleep"]
+const rare: ReadonlyArray<Extra> = ["die", "invalid", "hook", "sleep", "acquire"]
 
 const faults: ReadonlyArray<(stage: Stage, prng: Prng) => Effect.Effect<unknown, unknown>> = [
   ({ fibers }, prng) => Effect.forkChild(Fiber.interrupt(prng.pick(fibers))),

@@ -7,11 +7,15 @@
  *
  * The subgroup ends before the first call that can't join it: see `sharedCommits.ts`, and any other failure or wait.
  * That call begins the next subgroup. If it can't even be the first of a subgroup, or is slow, the group stops there.
+ *
+ * A body may wait uninterruptibly. The subgroup then ends without it. Its branch is aborted, as after a conflict, so it
+ * can't use the transaction any more.
  */
 import * as Cause from "effect/Cause"
+import type * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import type * as Fiber from "effect/Fiber"
+import * as Fiber from "effect/Fiber"
 import { isTagged } from "effect/Predicate"
 import {
   asOwnSide,
@@ -45,6 +49,8 @@ export interface Group {
     | ((payload: unknown, next: AnyEffect<Outcome<unknown>>) => AnyEffect<Outcome<unknown>>)
     | undefined
   readonly encode: (outcome: Outcome<unknown>) => AnyEffect<string>
+  /** Takes over the fiber of an interrupted call that has not ended with its subgroup. */
+  readonly adopt: (fiber: Fiber.Fiber<unknown, unknown>) => void
   /** Why each call has failed in its last run, for reports and spans. */
   readonly causes: Array<Cause.Cause<unknown> | undefined>
   /** For how long its bodies have kept the process busy. */
@@ -97,6 +103,8 @@ export class Subgroup {
   /** How many more characters its results may have. */
   private room: number
   private readonly fibers: Array<Fiber.Fiber<unknown, unknown>> = []
+  /** The latest branch of each call's body. */
+  private readonly branches: Array<Attempt | undefined> = []
   private readonly turns: Array<((turn: Effect.Effect<void>) => void) | undefined> = []
   private isStopped = false
   private begunCalls = 0
@@ -119,13 +127,32 @@ export class Subgroup {
       concurrency: "unbounded",
       discard: true
     })
-    const ended = Effect.catch(Effect.raceFirst(asOwnSide(all), this.untilSlow(patience.checks)), () => Effect.void)
+    // A race would wait until its loser has ended. So the calls run outside of it.
+    let runner: Fiber.Fiber<void, unknown> | undefined
+    const raced = Effect.withFiber(({ context }) => {
+      runner = Effect.runForkWith(context as Context.Context<any>)(asOwnSide(all))
+      return runner.pollUnsafe() ?? Effect.raceFirst(asOwnSide(Fiber.join(runner)), this.untilSlow(patience.checks))
+    })
+    const ended = Effect.catch(
+      Effect.onExitPrimitive(raced, () => runner && this.end(runner)),
+      () => Effect.void
+    )
     return Effect.map(ended, () => {
       group.lastSingle = results.length === 1 ? this.attempt : undefined
       if (transaction.roundTrips === roundTrips) group.wastedRuns += Math.max(0, this.begunCalls - results.length)
       if (results.length > 1) group.streak.length = 0
       if (results.length === 0) return "stopped"
       return from + results.length === group.calls.length ? "complete" : this.isStopped ? "stopped" : "open"
+    })
+  }
+
+  /** Interrupts the calls that have not joined, without waiting for them. None of them can join afterwards. */
+  private end(runner: Fiber.Fiber<unknown, unknown>): undefined {
+    runner.interruptUnsafe()
+    this.fibers.forEach((fiber, index) => {
+      if (fiber.pollUnsafe() !== undefined) return
+      this.branches[index]?.abort({ _tag: "Restart", reason: "its call had left its batch" })
+      this.group.adopt(fiber)
     })
   }
 
@@ -137,7 +164,8 @@ export class Subgroup {
       const roundTrip = Effect.ignore(outsideTransactions(engine.retryingReads.read({ keys: [], ranges: [] })))
       return Effect.flatMap(Effect.delay(roundTrip, patience.millis), () => {
         // A fiber leaves its attempt while it waits for the store.
-        const isAtStore = fibers[next] !== undefined && attemptOf(fibers[next]) === undefined
+        const fiber = fibers[next]
+        const isAtStore = fiber !== undefined && fiber.pollUnsafe() === undefined && attemptOf(fiber) === undefined
         const hasMoved = results.length > next || attempt.transaction.roundTrips > roundTrips
         if (checks > 1 && (isAtStore || hasMoved)) return this.untilSlow(checks - 1)
         this.isStopped = true
@@ -210,6 +238,7 @@ export class Subgroup {
     }
     const run = inBranch((branch) => {
       afterDrop = undefined
+      this.branches[index] = branch
       const [beganMillis, { roundTrips }] = [monotonicMillis(transaction.clock()), transaction]
       const end = (outcome: Outcome<unknown>): AnyEffect<A> => {
         const now = monotonicMillis(transaction.clock())

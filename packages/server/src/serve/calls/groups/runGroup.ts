@@ -16,6 +16,7 @@ import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import type * as Scope from "effect/Scope"
 import {
   asReader,
   attemptOf,
@@ -79,7 +80,13 @@ const stopsGroup = (cause: Cause.Cause<unknown>): boolean => {
 }
 
 /** What all groups of one operation share. `hasServerSpans` is the server's option `traces`. */
-const setUp = (label: string, member: Member, single: Call<any, any, any>, hasServerSpans: boolean) => {
+const setUp = (
+  label: string,
+  member: Member,
+  single: Call<any, any, any>,
+  hasServerSpans: boolean,
+  scope: Scope.Scope
+) => {
   const { error, success } = single
   const store = member.store!
   const { decode, encode } = codecsOf(single, true)
@@ -89,6 +96,7 @@ const setUp = (label: string, member: Member, single: Call<any, any, any>, hasSe
     label,
     member,
     single,
+    scope,
     store,
     decode,
     encode: (outcome: Outcome<unknown>): AnyEffect<string> =>
@@ -160,6 +168,11 @@ class GroupCopy implements Group {
     const own = single.inGroup!.run(args)
     const shown = error === undefined ? own : Effect.mapError(own, (each) => typedErrorWithoutSecrets(error, each))
     return this.spans?.around(index, shown) ?? shown
+  }
+
+  /** Its body still runs, so it counts towards `maxCalls`, and a server that stops waits for it. */
+  adopt(fiber: Fiber.Fiber<unknown, unknown>): void {
+    this.request.countUntilEnd?.(Fiber.runIn(fiber, this.shared.scope))
   }
 
   respond(): AnyEffect {
@@ -315,8 +328,14 @@ class GroupCopy implements Group {
 }
 
 /** Returns the function that runs the groups of `single`, which is an operation of a function. */
-export const groupRunner = (label: string, member: Member, single: Call<any, any, any>, hasServerSpans: boolean) => {
-  const shared = setUp(label, member, single, hasServerSpans)
+export const groupRunner = (
+  label: string,
+  member: Member,
+  single: Call<any, any, any>,
+  hasServerSpans: boolean,
+  scope: Scope.Scope
+) => {
+  const shared = setUp(label, member, single, hasServerSpans, scope)
   return (payload: BatchPayload, request: Request, authorize: Authorize): AnyEffect =>
     Effect.withFiber((fiber) => {
       const id = fromHeaders(request.headers, true)
