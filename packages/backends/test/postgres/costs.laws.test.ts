@@ -49,7 +49,8 @@ const mails = DJobs.make("mails", { value: Schema.String })
 /** Runs this many jobs, with a worker in each store. */
 const runAll = Effect.fnUntraced(function* (stores: ReadonlyArray<Context.Context<Store>>, count: number) {
   let done = 0
-  const worker = mails.worker(() => Effect.sync(() => void done++), { concurrency: 32 })
+  // On a busy machine, prefetched jobs would be given back, and so be written again.
+  const worker = mails.worker(() => Effect.sync(() => void done++), { concurrency: 32, prefetch: 0 })
   for (const store of stores) yield* Effect.forkScoped(Effect.provide(worker, store))
   yield* until(() => done === count)
 }, Effect.scoped)
