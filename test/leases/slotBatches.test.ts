@@ -1,5 +1,5 @@
 /** A local worker whose slots share transactions (`SlotBatches.ts`) must do what one does whose slots don't. */
-import { Array, Clock, Effect, Fiber, Logger, Schema } from "effect"
+import { Array, Clock, Effect, Fiber, Latch, Logger, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { Migrations, Sessions } from "@weft/domain"
 import { CommitUnknown } from "@weft/domain/StoreError"
@@ -124,18 +124,21 @@ describe.each(Object.entries({ items, tuples }))("%s", (_, kind) => {
   })
 
   it.each([
-    [0, 100],
-    [384, 1_500]
+    [0, 10, 100],
+    [384, 200, 1_200]
   ])(
     "a busy worker with a prefetch of %i does not starve a taker that is further from the store",
-    (prefetch, count) => {
+    (prefetch, before, count) => {
       const program = Effect.gen(function* () {
         const [server, work] = [MemoryBackend.make(), kind.make({ value: Schema.String })]
         const open = (millis: number) => FarStore.openProcess(FarStore.remote(server, { there: Effect.sleep(millis) }))
         const [near, far] = [yield* open(4), yield* open(15)]
         yield* near.run(Effect.replicateEffect(kind.put(work, ""), count, { concurrency: 100 }))
-        yield* Effect.forkChild(near.run(kind.worker(work, () => Effect.sleep(1), { prefetch })))
-        yield* Effect.sleep(prefetch === 0 ? 100 : 700)
+        const isBusy = Latch.makeUnsafe()
+        let handled = 0
+        const handler = () => (++handled === before ? isBusy.open : Effect.sleep(1))
+        yield* Effect.forkChild(near.run(kind.worker(work, handler, { prefetch })))
+        yield* isBusy.await
         yield* Effect.timeout(far.run(kind.ways.process!(work, () => Effect.void)), "1 second")
       })
       // The cast is right, because each step has got its store.
