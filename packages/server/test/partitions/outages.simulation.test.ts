@@ -4,6 +4,7 @@
  * index of the servers' own store: a partition, or `apart` for a separate store.
  */
 import { Duration, Effect, Exit, Fiber, Stream } from "effect"
+import { RpcClient } from "effect/rpc"
 import { describe, expect, it } from "vitest"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Permissions from "../../src/Permissions.ts"
@@ -189,9 +190,11 @@ it("calls to stores that hang leave slots for other calls, up to twice maxCalls 
       const { use } = yield* page("service")
       yield* use(remote.file({}))
       const codes: Array<string> = []
+      // With a header, each call goes alone. A store that hangs could not store the refusal of a batch.
+      const codeAlone = (call: Effect.Effect<unknown, StoreError>) => codeOf(RpcClient.withHeaders(call, { a: "1" }))
       const flood = (call: Effect.Effect<unknown, StoreError>) =>
         Effect.andThen(
-          Effect.replicateEffect(start(Effect.map(codeOf(call), (code) => codes.push(code))), 30),
+          Effect.replicateEffect(start(Effect.map(codeAlone(call), (code) => codes.push(code))), 30),
           Effect.sleep(100)
         )
       stores[archived]!.stop("hangs")
