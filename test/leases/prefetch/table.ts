@@ -129,6 +129,21 @@ const order: Record<string, Row> = {
     ]
   },
 
+  "several handlers start their work in order, too": {
+    *play(backlog) {
+      yield* backlog.put(300)
+      backlog.work((n) => Effect.sleep(0.7 * (n % 5)), { concurrency: 8 })
+      yield* backlog.settle()
+      const isInOrder = backlog.order.every((n, i) => Math.abs(n - i) < 8)
+      return {
+        isInOrder,
+        hasPrefetched: backlog.starts.some(({ isPrompt }) => isPrompt),
+        starts: backlog.starts.length
+      }
+    },
+    expected: { isInOrder: true, hasPrefetched: true, starts: 300 }
+  },
+
   "no more handlers run than the concurrency allows": {
     *play(backlog) {
       yield* backlog.put()

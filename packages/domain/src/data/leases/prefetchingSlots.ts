@@ -1,6 +1,7 @@
 /**
  * Lets the slots of a worker prefetch (`Prefetch.ts`). While they do, one fiber takes for all of them, with one take in
- * flight. The order of the work depends on that, and on no slot taking by itself until the surplus is back in the store.
+ * flight. The order of the work depends on that. So that fiber first waits for the slots' own takes, and no slot takes by
+ * itself until the surplus is back in the store.
  *
  * Clients of a server use this too, so it imports nothing of the engine.
  */
@@ -25,6 +26,8 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
   let source: Prefetcher<H> | undefined
   let refilling: Fiber.Fiber<void> | undefined
   let isRefilling = false
+  let ownTakes = 0
+  const noOwnTake = Latch.makeUnsafe(true)
 
   const take = (count: number) => {
     const sent = prefetch.begin()
@@ -40,6 +43,7 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
     return count > 0 ? take(count) : undefined
   }
   const steps = Effect.gen(function* () {
+    yield* noOwnTake.await
     for (let step = nextStep(); step !== undefined; step = nextStep()) {
       // The slots wake after the next take has left, so that the store and the handlers work at the same time.
       const sent = yield* Effect.forkChild(step, { startImmediately: true })
@@ -55,12 +59,19 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
     refilling = Effect.runForkWith(context)(steps)
   }
 
+  const takeOwn: SlotLeases<H, B>["take"] = (restore, previous) => {
+    ownTakes++
+    noOwnTake.closeUnsafe()
+    return Effect.onExitPrimitive(leases.take(restore, previous), () => {
+      if (--ownTakes === 0) noOwnTake.openUnsafe()
+    })
+  }
   const next: SlotLeases<H, B>["take"] = (restore, previous) =>
     Effect.suspend(() => {
       const held = prefetch.shift()
       if (held !== undefined) return Effect.succeed(held)
       refill()
-      if (!isRefilling) return leases.take(restore, previous)
+      if (!isRefilling) return takeOwn(restore, previous)
       changed.closeUnsafe()
       return Effect.flatMap(restore(changed.await), () => next(restore, previous))
     })
