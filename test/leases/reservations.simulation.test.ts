@@ -151,16 +151,19 @@ describe.each(Object.entries({ items, tuples, jobs }))("%s", (kindName, kind) =>
       })
     )
 
-    it.each(["its reply is lost", "its server dies"] as const)("if it is a prefetch, and %s", (fault) =>
-      onStage(function* ({ afterReservation, compete, connect, counts, expectAllWithin, kill, note, runs }) {
-        yield* compete
-        const [before, reservations] = [runs.length, counts.reservations[0]!]
-        yield* (yield* connect(["s0", "s1"])).start(note, 384)
-        const hasPrefetched = () => runs.length - before > 4 * (counts.reservations[0]! - reservations + 1)
-        yield* until(hasPrefetched, { pause: Effect.sleep(1), maxPauses: 1_000, what: "a prefetch" })
-        afterReservation(fault === "its server dies" ? kill : lostReply)
-        yield* expectAllWithin(soon)
-      })()
+    // Workers that compete for tuples don't prefetch.
+    it.each(kindName === "tuples" ? [] : ["its reply is lost", "its server dies"])(
+      "if it is a prefetch, and %s",
+      (fault) =>
+        onStage(function* ({ afterReservation, compete, connect, counts, expectAllWithin, kill, note, runs }) {
+          yield* compete
+          const [before, reservations] = [runs.length, counts.reservations[0]!]
+          yield* (yield* connect(["s0", "s1"])).start(note, 384)
+          const hasPrefetched = () => runs.length - before > 4 * (counts.reservations[0]! - reservations + 1)
+          yield* until(hasPrefetched, { pause: Effect.sleep(1), maxPauses: 1_000, what: "a prefetch" })
+          afterReservation(fault === "its server dies" ? kill : lostReply)
+          yield* expectAllWithin(soon)
+        })()
     )
 
     it(

@@ -33,7 +33,8 @@ export const playHistory = (column: Column, seed: number) =>
   new Backlog(column, {}, seed).play(function* (backlog) {
     const { site } = backlog
     const prng = new Prng(seed)
-    const [workers, concurrency] = [prng.pick([1, 1, 2]), prng.pick([1, 1, 3])]
+    // Workers that compete for tuples don't prefetch.
+    const [workers, concurrency] = [prng.pick([1, 1, column.kind === "tuples" ? 1 : 2]), prng.pick([1, 1, 3])]
     const faults = faultsOf(column)
       .map((fault) => ({ fault, rank: prng.unit() }))
       .toSorted((a, b) => a.rank - b.rank)

@@ -591,7 +591,14 @@ const crashes: Record<string, Row> = {
         starts: backlog.starts.length - fit
       }
     },
-    expected: { hasPrefetched: true, unfit: [], starts: 30 }
+    expected: { hasPrefetched: true, unfit: [], starts: 30 },
+    differences: [
+      {
+        where: { kind: "tuples" },
+        because: "long reservations would slow down all takers",
+        gives: { hasPrefetched: false }
+      }
+    ]
   },
 
   "a crash repeats the work of at most three takes": {

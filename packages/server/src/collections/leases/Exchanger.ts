@@ -479,7 +479,7 @@ export class Exchanger<A, B> {
       if (ends.length > 0) this.noteRoundTrip(sentMillis)
       resolveAll(ends, response.ended)
       if (prefetch !== undefined) {
-        const grants = takenIn(response).map((taken) => this.grantOf(taken, true))
+        const grants = takenIn(response).map((taken) => this.grantOf(taken, response.mayPrefetch === true))
         return void Deferred.doneUnsafe(prefetch.grants, Effect.succeed(grants))
       }
       const waitsAlone = calls.tuples === undefined ? ends.length === 0 && present < takers.length : !response.isFull

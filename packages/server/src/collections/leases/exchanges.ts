@@ -202,7 +202,7 @@ const responseOf = <A>(
   const concurrency = encoded.every(Exit.isExit) ? 1 : "unbounded"
   return Effect.map(Effect.all(encoded, { concurrency }), (all): Response =>
     isPrefetch && all.every(({ error }) => error === undefined)
-      ? { ended, isFull, taken: [], takenText: JSON.stringify(all) }
+      ? { ended, isFull, mayPrefetch, taken: [], takenText: JSON.stringify(all) }
       : { ended, isFull, mayPrefetch, taken: all }
   )
 }
