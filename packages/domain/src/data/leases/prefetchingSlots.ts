@@ -13,6 +13,20 @@ import { maxPrefetchBatch, Prefetch, type Prefetchable } from "./Prefetch.ts"
 import type { Prefetcher, SlotLeases } from "./SlotLeases.ts"
 import type { Capacity } from "./workerLifecycle.ts"
 
+/** Returns the slots' own `take`, and a wait until none is in flight. */
+const watchedTakes = <H, B>(leases: SlotLeases<H, B>) => {
+  const isNone = Latch.makeUnsafe(true)
+  let count = 0
+  const take: SlotLeases<H, B>["take"] = (restore, previous) => {
+    count++
+    isNone.closeUnsafe()
+    return Effect.onExitPrimitive(leases.take(restore, previous), () => {
+      if (--count === 0) isNone.openUnsafe()
+    })
+  }
+  return { take, untilNone: isNone.await }
+}
+
 /** `stop` must run after the slots have ended. It gives back what is held. */
 export const prefetchingSlots = <H extends Prefetchable, B>(
   leases: SlotLeases<H, B>,
@@ -26,8 +40,7 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
   let source: Prefetcher<H> | undefined
   let refilling: Fiber.Fiber<void> | undefined
   let isRefilling = false
-  let ownTakes = 0
-  const noOwnTake = Latch.makeUnsafe(true)
+  const own = watchedTakes(leases)
 
   const take = (count: number) => {
     const sent = prefetch.begin()
@@ -43,7 +56,7 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
     return count > 0 ? take(count) : undefined
   }
   const steps = Effect.gen(function* () {
-    yield* noOwnTake.await
+    yield* own.untilNone
     for (let step = nextStep(); step !== undefined; step = nextStep()) {
       // The slots wake after the next take has left, so that the store and the handlers work at the same time.
       const sent = yield* Effect.forkChild(step, { startImmediately: true })
@@ -59,28 +72,17 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
     refilling = Effect.runForkWith(context)(steps)
   }
 
-  const takeOwn: SlotLeases<H, B>["take"] = (restore, previous) => {
-    ownTakes++
-    noOwnTake.closeUnsafe()
-    return Effect.onExitPrimitive(leases.take(restore, previous), () => {
-      if (--ownTakes === 0) noOwnTake.openUnsafe()
-    })
-  }
   const next: SlotLeases<H, B>["take"] = (restore, previous) =>
     Effect.suspend(() => {
       const held = prefetch.shift()
       if (held !== undefined) return Effect.succeed(held)
       refill()
-      if (!isRefilling) return takeOwn(restore, previous)
+      if (!isRefilling) return own.take(restore, previous)
       changed.closeUnsafe()
       return Effect.flatMap(restore(changed.await), () => next(restore, previous))
     })
-  const started = (held: H): H => {
-    prefetch.noteStart()
-    return held
-  }
   return {
-    take: (restore, previous) => Effect.map(next(restore, previous), started),
+    take: (restore, previous) => Effect.tap(next(restore, previous), () => Effect.sync(() => prefetch.noteStart())),
     end: (held, exit) =>
       Effect.suspend(() => {
         prefetch.noteEnd(held)
