@@ -328,8 +328,14 @@ class GroupCopy implements Group {
 }
 
 /** Returns the function that runs the groups of `single`, which is an operation of a function. */
-export const groupRunner = (...operation: Parameters<typeof setUp>) => {
-  const shared = setUp(...operation)
+export const groupRunner = (
+  label: string,
+  member: Member,
+  single: Call<any, any, any>,
+  hasServerSpans: boolean,
+  scope: Scope.Scope
+) => {
+  const shared = setUp(label, member, single, hasServerSpans, scope)
   return (payload: BatchPayload, request: Request, authorize: Authorize): AnyEffect =>
     Effect.withFiber((fiber) => {
       const id = fromHeaders(request.headers, true)
