@@ -72,7 +72,8 @@ const play = Effect.fnUntraced(function* (test: TestContext, url: string, kind: 
   if (fate === "live") {
     const [worker, before] = [startWorker(test, current, [url, kind, fate]), old.starts().length]
     workers.push(worker)
-    const hasPrefetched = () => worker.starts().filter(({ isPrefetched }) => isPrefetched).length > 200
+    // Workers that compete for tuples don't prefetch.
+    const hasPrefetched = () => worker.starts().filter((each) => each.isPrefetched || kind === "tuples").length > 200
     yield* feedUntil(() => hasPrefetched() && old.starts().length > before)
     const starts = startsOf([old, worker])
     expect(starts.length).toBe(total)
@@ -95,10 +96,28 @@ const play = Effect.fnUntraced(function* (test: TestContext, url: string, kind: 
   expect(new Set(old.starts().map(({ n }) => n)).size).toBe(old.starts().length)
 })
 
+/** A worker prefetches tuples only while it is alone. So the released one starts after its death. */
+const takeOverTuples = Effect.fnUntraced(function* (test: TestContext, url: string) {
+  const worker = startWorker(test, current, [url, "tuples", "die"])
+  let total = 0
+  while (!worker.isDead()) {
+    const more = Array.from({ length: total - worker.starts().length > 1_000 ? 0 : 250 }, () => total++)
+    yield* Effect.andThen(Tx.transact(Effect.forEach(more, kinds["tuples"]!.put)), pause)
+  }
+  const started = new Set(worker.starts().map(({ n }) => n))
+  const last = worker.starts().at(-1)!.n
+  const old = startWorker(test, earlier, [url, "tuples", "live"])
+  const ranByOld = () => old.starts().map(({ n }) => n)
+  yield* until(() => ranByOld().includes(last) && new Set([...started, ...ranByOld()]).size === total, { pause })
+  expect(old.starts().filter(({ n, number }) => started.has(n) && number === 1)).toEqual([])
+  expect(new Set(ranByOld()).size).toBe(ranByOld().length)
+})
+
 export const prefetchTests = (address: () => string): void => {
   const run = (test: TestContext, kind: string, fate: "live" | "die") => {
     const url = `${address()}main`
-    const program = play(test, url, kind, fate) as Effect.Effect<void, unknown>
+    const played = kind === "tuples" && fate === "die" ? takeOverTuples(test, url) : play(test, url, kind, fate)
+    const program = played as Effect.Effect<void, unknown>
     return Effect.runPromise(Effect.provide(program, Store.layer(Backends.layer(url))))
   }
   for (const kind of Object.keys(kinds)) {
