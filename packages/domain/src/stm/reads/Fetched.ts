@@ -130,8 +130,8 @@ export class Fetched {
   }
 
   /**
-   * Returns the names of the `lost` ranges that a check should not keep, although it has fetched them again. No operation would wait
-   * for them otherwise, so `countLosses` would miss one that still needs them.
+   * Returns the names of the `lost` ranges that a check should not keep, although it has fetched them again.
+   * Otherwise no operation would wait for them, so `countLosses` would miss one that still needs them.
    */
   lostTooOften(lost: ReadonlyArray<Range>): ReadonlyArray<string> {
     return lost
