@@ -66,6 +66,12 @@ export const make = (given: Partial<Limits> = {}): Limits => {
   return limits
 }
 
+/**
+ * How many arrays and objects a value may have inside each other. `1` has the depth 0, and `{ a: [1] }` has 2. Codecs
+ * are recursive, so without this limit the size of the stack would decide who can read a value.
+ */
+export const maxValueDepth = 256
+
 /** Longest client id, in latin1 characters. */
 export const maxClientIdBytes = 255
 
