@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import { Denied } from "@weft/domain/StoreError"
 
 /** Rises when clients rely on a call, a field or a behaviour that the servers of the latest release lack. */
-export const protocol: number = 4
+export const protocol: number = 5
 
 /** The protocol of the oldest clients that a server serves. Never above that of the latest release. */
 export const oldestProtocol: number = 1
