@@ -11,6 +11,9 @@ import { murmur3 } from "../../core/keys/murmur3.ts"
 
 const maxCrashes = 10
 
+/** The error that is stored for a crash. */
+export const crashMessage = "the process that handled it ended, or sent no heartbeat for its lease"
+
 /** Whether work has crashed so often that it may be what kills its processes. */
 export const isSuspect = (crashes: number): boolean => crashes >= maxCrashes / 2
 

@@ -14,7 +14,7 @@ import * as ValueMetadata from "../../core/values/ValueMetadata.ts"
 import type { DeliveryHistory } from "../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../stm/kernel/refusals.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
-import { backoffAfterCrash, fractionOf, isCulprit, isSuspect } from "./crashes.ts"
+import { backoffAfterCrash, crashMessage, fractionOf, isCulprit, isSuspect } from "./crashes.ts"
 import { messageOf } from "./describeCause.ts"
 import { backoffAfterInterruption } from "./interruptions.ts"
 import type { Recovery } from "./Recovery.ts"
@@ -70,8 +70,6 @@ export const isPrefetched = (value: Value): boolean =>
 
 /** Larger values would fill the memory of a worker that prefetches them. */
 const maxPrefetchedBytes = 4_096
-
-const crashMessage = "the process that handled it ended, or sent no heartbeat for its lease"
 
 /**
  * The backoff after a crash is random, between 0 and twice that after a failure. By default it is also at least as long

@@ -1,18 +1,16 @@
 /**
  * Computes how long a failed job waits before its next attempt.
  *
- * The state of a `Schedule` is a closure, so no store can keep it. A process keeps that state in memory for the jobs
- * that have failed in this process, and runs one step for each failure. If a job has also failed elsewhere, the process
- * first runs the steps that it has missed. A thread and a client count as processes here (`decisions.ts`).
+ * A process keeps the state of the `Schedule` in memory for the jobs that have failed in this process, and runs one step
+ * for each failure (`scheduleSteps.ts`). A thread and a client count as processes here (`decisions.ts`).
  */
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import * as References from "effect/References"
 import * as Schedule from "effect/Schedule"
 import { RemoteFailure } from "../../../data/leases/describeCause.ts"
+import { type Failure, type Steps, stepTo } from "../../../data/leases/scheduleSteps.ts"
 import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { type Attempt, type Decision, decisionIn } from "./decisions.ts"
 
@@ -28,12 +26,6 @@ export const defaultRetry: Schedule.Schedule<unknown> = Schedule.min([
   Schedule.exponential("1 second"),
   Schedule.spaced("1 hour")
 ]).pipe(Schedule.jittered, Schedule.upTo({ times: 35 }))
-
-/**
- * The maximum number of steps of a schedule that a process runs for the failures of one job that it has missed. That
- * many take up to 100 ms.
- */
-const maxSteps = 10_000
 
 /**
  * The maximum number of jobs of a queue for which a process keeps the state of the schedule. Beyond that, it evicts the
@@ -54,53 +46,22 @@ export interface Job<A> {
 }
 
 /** One failure of a job. */
-interface Failed<A> extends Job<A>, Attempt {
-  readonly error: unknown
-  /** How often the job has failed, including this time. */
-  readonly failures: number
-  readonly firstFailed: number
-}
+type Failed<A> = Job<A> & Attempt & Failure
 
 /** The state of a job's schedule after its latest step. */
-interface Stepped extends Pick<Failed<unknown>, "failures" | "now" | "run" | "series"> {
-  readonly step: (now: number, error: unknown) => Effect.Effect<readonly [unknown, Duration.Duration], unknown>
-  /** The backoff that the step has given, in milliseconds. `undefined` if the schedule has ended. */
-  readonly backoff: number | undefined
-}
+type Stepped = Steps & Pick<Attempt, "run" | "series">
 
 const scheduleOf = <A>(retry: Retry<A>, { id, name, value }: Failed<A>): Schedule.Schedule<unknown> => {
   if (Schedule.isSchedule(retry)) return retry
   return Option.isSome(value) ? retry(value.value, { id, name }) : defaultRetry
 }
 
-/**
- * Advances a job's schedule to its latest failure, from the state `last` or from the beginning.
- *
- * This process knows nothing of the failures that happened elsewhere. So their steps get the latest error, and times
- * that assume that each attempt failed as soon as its backoff was over. What these steps log is dropped, because
- * another process has logged it already.
- */
+/** Advances a job's schedule to its latest failure, from the state `last` or from the beginning. */
 const advance = <A>(retry: Retry<A>, failed: Failed<A>, last?: Stepped): Effect.Effect<Stepped> =>
-  Effect.gen(function* () {
-    const { error, failures, firstFailed, now, run, series } = failed
-    const step = last?.step ?? (yield* Schedule.toStep(scheduleOf(retry, failed)))
-    const stepped = { run, failures, series, now, step }
-    let failedMillis = last === undefined ? firstFailed : last.now + last.backoff!
-    for (let left = Math.min(failures - (last?.failures ?? 0), maxSteps); ; left--) {
-      const next = yield* Effect.exit(
-        left === 1
-          ? step(now, error)
-          : Effect.provideService(step(Math.min(failedMillis, now), error), References.MinimumLogLevel, "None")
-      )
-      if (next._tag === "Failure") {
-        if (!Cause.hasDies(next.cause)) return { ...stepped, backoff: undefined }
-        return yield* byDefault(failed, next.cause)
-      }
-      const backoff = Duration.toMillis(next.value[1])
-      if (left === 1) return { ...stepped, backoff }
-      failedMillis += backoff
-    }
-  }).pipe(Effect.catchDefect((defect) => byDefault(failed, Cause.die(defect))))
+  stepTo(() => scheduleOf(retry, failed), failed, last).pipe(
+    Effect.map((steps) => ({ ...steps, run: failed.run, series: failed.series })),
+    Effect.catchDefect((defect) => byDefault(failed, Cause.die(defect)))
+  )
 
 const byDefault = <A>(failed: Failed<A>, cause: Cause.Cause<unknown>): Effect.Effect<Stepped> =>
   Effect.andThen(
