@@ -1,0 +1,110 @@
+/**
+ * The one rule for text that a person has typed: it becomes the value that it plainly means, or is refused.
+ * `docs/operations/typed-text.md` lists the spellings. Everything here is pure and synchronous.
+ *
+ * Make a `reader` once for a Schema, and give it *inputs*. An input is one of:
+ *
+ * - `new Cell(text, notation?)`: text without a type, from a table or a form. An empty cell is an absent field if that
+ *   is optional, else `null` or `None` if the Schema has that, else an empty string, else refused. A string keeps its
+ *   spaces, and everything else is trimmed. A value with parts is JSON in its cell.
+ * - `parseJson(text)`: JSON with all its digits. If it is not JSON, reading it gives the refusal.
+ * - A plain object or an array of inputs. So a row is `{ name: new Cell(…), joined: new Cell(…) }`, and you may take a
+ *   field out of parsed JSON and give it to another reader.
+ *
+ * A `Notation` belongs to one column, or to one file of JSON. It has the conventions that were given as options, and
+ * learns the others in constant memory. Call `observe` for all rows first, and then `read`:
+ *
+ * ```ts
+ * const people = TypedText.reader(Person)
+ * const notations = names.map(() => new TypedText.Notation({ ...options, prefersPoint: delimiter === "," }))
+ * const inputOf = (row) => Object.fromEntries(names.map((name, i) => [name, new TypedText.Cell(row[i], notations[i])]))
+ * for (const row of rows) people.observe(inputOf(row))
+ * for (const row of rows) people.read(inputOf(row)) // Result<Person, Refusal>
+ * ```
+ *
+ * A `Refusal` has the `path` of the field, the `cause`, and the `option` that would settle an ambiguous text.
+ */
+import * as Result from "effect/Result"
+import type * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
+import { JsonCodec } from "@weft/domain/internal"
+import { converterOf, isOptional } from "./converters.ts"
+import { decoderOf } from "./decoder.ts"
+import { Cell, parseJson, tooDeep } from "./input.ts"
+import { jsonNodeOf, membersOf, someOf, typeTagOf } from "./layers.ts"
+import { Notation } from "./Notation.ts"
+import { Refusal } from "./Refusal.ts"
+
+export { isTimeZone } from "./dates.ts"
+export type { Conventions } from "./Notation.ts"
+export { Cell, Notation, parseJson, Refusal }
+
+export interface Field {
+  /** As in the JSON of the value. */
+  readonly name: string
+  /** Whether every value has it. */
+  readonly isRequired: boolean
+}
+
+export interface Reader<A> {
+  /** The fields of a struct or a class, or of all structs of a union. Empty for other Schemas. */
+  readonly fields: ReadonlyArray<Field>
+  /** Lets the notations learn from an input. `notation` is for the parts that have none of their own. */
+  observe(input: unknown, notation?: Notation): void
+  /** Returns the value, which has passed the checks of the Schema. */
+  read(input: unknown, notation?: Notation): Result.Result<A, Refusal>
+  /** Returns the JSON for `JsonCodec.of(schema)`, which has yet to check it. For a Schema that waits or has services. */
+  toJson(input: unknown, notation?: Notation): Result.Result<Schema.Json, Refusal>
+  /** Reads an argument of a command: as JSON, or as a string or a cell if JSON gives no value of the Schema's type. */
+  readArgument(text: string): Result.Result<A, Refusal>
+}
+
+const structsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.Objects> => {
+  const json = jsonNodeOf(typeTagOf(ast)?.value ?? someOf(ast) ?? ast)
+  return json._tag === "Union" ? membersOf(json).flatMap(structsOf) : json._tag === "Objects" ? [json] : []
+}
+
+const fieldsOf = (ast: SchemaAST.AST): ReadonlyArray<Field> => {
+  const structs = structsOf(ast)
+  const all = structs.flatMap(({ propertySignatures }) => propertySignatures)
+  return [...Map.groupBy(all, ({ name }) => String(name))].map(([name, same]) => ({
+    name,
+    isRequired: same.length === structs.length && !same.some(({ type }) => isOptional(type))
+  }))
+}
+
+export const reader = <A>(schema: Schema.Codec<A, unknown>): Reader<A> => {
+  const codec = JsonCodec.of(schema)
+  const [converter, decode] = [converterOf(codec.ast), decoderOf(codec)]
+  const plain = new Notation({ prefersPoint: true })
+  const convert = (input: unknown, notation: Notation, isObserving: boolean): unknown => {
+    try {
+      return input instanceof Refusal ? input : converter(input, { notation, isObserving })
+    } catch (error) {
+      if (error instanceof RangeError) return tooDeep
+      throw error
+    }
+  }
+  const toJson = (input: unknown, notation = plain): Result.Result<Schema.Json, Refusal> => {
+    const json = convert(input, notation, false)
+    return json instanceof Refusal ? Result.fail(json) : Result.succeed(json as Schema.Json)
+  }
+  const read = (input: unknown, notation = plain) => Result.flatMap(toJson(input, notation), decode)
+  return {
+    fields: fieldsOf(codec.ast),
+    observe: (input, notation = new Notation()) => void convert(input, notation, true),
+    read,
+    toJson,
+    readArgument: (text) => {
+      const parsed = parseJson(text)
+      const asJson = read(parsed)
+      if (Result.isSuccess(asJson) || !asJson.failure.isMismatch) return asJson
+      // JSON with a type tag that does not match is a mistake, and no plain string.
+      if (!(parsed instanceof Refusal) && text.includes('"$weft"')) return asJson
+      const asString = read(text)
+      if (Result.isSuccess(asString)) return asString
+      const asCell = read(new Cell(text))
+      return Result.isSuccess(asCell) || !/^\s*["{[]/.test(text) ? asCell : asJson
+    }
+  }
+}

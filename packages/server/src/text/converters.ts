@@ -1,0 +1,249 @@
+/**
+ * Compiles a node of a `JsonCodec` to a function that converts typed input to its JSON. That JSON has only spellings
+ * which Effect's codecs read exactly. The codec still checks the result.
+ */
+import { memoize } from "effect/Function"
+import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
+import * as SchemaAST from "effect/SchemaAST"
+import { decoderOf } from "./decoder.ts"
+import { Cell, type Convert, isObject, LongNumber, parseJson, type Reading, readingOf } from "./input.ts"
+import { hasLayer, jsonNodeOf, literalsOf, membersOf, someOf, typeTagKey, typeTagOf } from "./layers.ts"
+import { toNumber } from "./numbers.ts"
+import { Refusal } from "./Refusal.ts"
+import { duration, isText, mismatch, scalarOf } from "./scalars.ts"
+
+type AST = SchemaAST.AST
+
+/** Compiles at the first use, so that a recursive Schema ends. */
+export const converterOf = memoize((ast: AST): Convert => {
+  let convert: Convert | undefined
+  return (input, reading) => (convert ??= compile(ast))(input, reading)
+})
+
+const compile = (ast: AST): Convert => {
+  const convert = scalarOf(ast) ?? compositeOf(ast)
+  if (!hasLayer(ast, "Redacted")) return convert
+  return (input, reading) => {
+    const json = convert(input, reading)
+    return json instanceof Refusal ? json.withoutText() : json
+  }
+}
+
+const compositeOf = (ast: AST): Convert => {
+  const [json, tag, some] = [jsonNodeOf(ast), typeTagOf(ast), someOf(ast)]
+  if (tag !== undefined) return tagged(tag.name, converterOf(tag.value))
+  if (some !== undefined) return option(some)
+  if (json._tag === "Union") return hasLayer(ast, "Duration") ? duration(union(json)) : union(json)
+  if (json._tag === "Arrays") return parsing(array(json))
+  const hasFields = json._tag === "Objects" && json.propertySignatures.length + json.indexSignatures.length > 0
+  return hasFields ? parsing(struct(json)) : untyped
+}
+
+const isEmpty = (input: unknown): boolean => input instanceof Cell && input.text.trim() === ""
+const isJsonText = (input: unknown): input is Cell => input instanceof Cell && /^\s*[{[]/.test(input.text)
+const isTypeTag = (input: unknown): input is Readonly<Record<string, unknown>> =>
+  isObject(input) && typeof input[typeTagKey] === "string" && "value" in input && Object.keys(input).length === 2
+
+/** A cell holds a value with parts as JSON. */
+const parsing =
+  (convert: Convert): Convert =>
+  (input, reading) => {
+    if (!isJsonText(input)) return convert(input, reading)
+    const parsed = parseJson(input.text)
+    return parsed instanceof Refusal ? parsed : convert(parsed, readingOf(input, reading))
+  }
+
+/** A field that is left out of the JSON. */
+const absent = Symbol()
+
+/** Goes on after a refusal, since the later parts may show the notation. */
+const convertFields = (input: object, convertField: (name: string, field: unknown) => unknown): unknown => {
+  const json: Record<string, unknown> = {}
+  let refusal: Refusal | undefined
+  for (const name of Object.keys(input)) {
+    const value = convertField(name, (input as Record<string, unknown>)[name])
+    if (value instanceof Refusal) refusal ??= value.under(name)
+    // An assignment would set the prototype.
+    else if (name === "__proto__" && value !== absent) Object.defineProperty(json, name, { value, enumerable: true })
+    else if (value !== absent) json[name] = value
+  }
+  return refusal ?? json
+}
+
+const convertElements = (input: ReadonlyArray<unknown>, convert: (element: unknown, i: number) => unknown): unknown => {
+  const json = input.map(convert)
+  const refused = json.findIndex((element) => element instanceof Refusal)
+  return refused === -1 ? json : (json[refused] as Refusal).under(refused)
+}
+
+const instantInTag = converterOf(Schema.toCodecJson(Schema.Date).ast)
+const integerInTag = converterOf(Schema.toCodecJson(Schema.BigInt).ast)
+
+/** For `Schema.Json` and `Schema.Unknown`. A cell is a number or a boolean only if JSON would spell it just so. */
+const untyped: Convert = (input, reading) => {
+  if (input instanceof LongNumber) return toNumber(input.text, false)
+  if (input instanceof Cell) {
+    const parsed = /^\s*[{[]|^(?:true|false|null)$/.test(input.text) ? parseJson(input.text) : undefined
+    if (parsed !== undefined) return parsed instanceof Refusal ? input.text : untyped(parsed, reading)
+    return JSON.stringify(Number(input.text)) === input.text ? Number(input.text) : input.text
+  }
+  if (Array.isArray(input)) return convertElements(input, (element) => untyped(element, reading))
+  if (!isObject(input)) return input
+  const name = isTypeTag(input) ? input[typeTagKey] : undefined
+  if (name === "Date" || name === "bigint")
+    return tagged(name, name === "Date" ? instantInTag : integerInTag)(input, reading)
+  return convertFields(input, (_, field) => untyped(field, reading))
+}
+
+/** A member of a union that needs a type tag. A person may leave the tag out. */
+const tagged =
+  (name: unknown, convert: Convert): Convert =>
+  (input, reading) => {
+    if (isTypeTag(input) && input[typeTagKey] !== name) return mismatch(`the type tag ${JSON.stringify(name)}`)
+    const value = convert(isTypeTag(input) ? input["value"] : input, reading)
+    return value instanceof Refusal ? value : { [typeTagKey]: name, value }
+  }
+
+const isOptionJson = (input: unknown): input is Readonly<Record<string, unknown>> =>
+  isObject(input) && (input["_tag"] === "None" || (input["_tag"] === "Some" && "value" in input))
+
+const option = (some: AST): Convert => {
+  const convert = converterOf(some)
+  const written: Convert = (input, reading) =>
+    convertFields(input as object, (name, field) => (name === "value" ? convert(field, reading) : field))
+  return (input, reading) => {
+    const parsed = isJsonText(input) ? parseJson(input.text) : input
+    if (isOptionJson(parsed)) return written(parsed, input instanceof Cell ? readingOf(input, reading) : reading)
+    if (input === null || isEmpty(input) || (input instanceof Cell && input.text === "null")) return { _tag: "None" }
+    const value = convert(input, reading)
+    return value instanceof Refusal ? value : { _tag: "Some", value }
+  }
+}
+
+const unknownField = new Refusal("The Schema has no such field", { isMismatch: true })
+
+const struct = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Convert => {
+  const fields = new Map(
+    propertySignatures.map(({ name, type }) => [name, { convert: converterOf(type), isOptional: isOptional(type) }])
+  )
+  const entries = indexSignatures.map(({ parameter, type }) => ({
+    hasKey: Schema.is(Schema.make<Schema.Codec<unknown>>(SchemaAST.toEncoded(parameter))),
+    convert: converterOf(type)
+  }))
+  const convert: Convert = (input, reading) =>
+    convertFields(input as object, (name, value) => {
+      const field = fields.get(name)
+      if (field !== undefined) return field.isOptional && isEmpty(value) ? absent : field.convert(value, reading)
+      // A table of several kinds of rows leaves the columns of the other kinds empty.
+      if (isEmpty(value)) return absent
+      const entry = entries.find(({ hasKey }) => hasKey(name)) ?? entries[0]
+      return entry === undefined ? unknownField : entry.convert(value, reading)
+    })
+  const escaped = tagged("literal", convert)
+  return (input, reading) => {
+    if (!isObject(input)) return mismatch("an object")
+    const isEscaped = entries.length > 0 && isTypeTag(input) && isObject(input["value"])
+    return (isEscaped ? escaped : convert)(input, reading)
+  }
+}
+
+/** Whether the JSON may lack a field. That includes a field with a default for decoding. */
+export const isOptional = (field: AST): boolean => SchemaAST.isOptional(SchemaAST.toEncoded(field))
+
+const array = ({ elements, rest }: SchemaAST.Arrays): Convert => {
+  const first = elements.map(converterOf)
+  const [middle = untyped, ...last] = rest.map(converterOf)
+  return (input, reading) =>
+    Array.isArray(input)
+      ? convertElements(input, (element, i) =>
+          (first[i] ?? last[i - input.length + last.length] ?? middle)(element, reading)
+        )
+      : mismatch("an array")
+}
+
+interface Member {
+  readonly convert: Convert
+  readonly accepts: (json: unknown) => boolean
+  /** Whether an object has the literal fields, such as `_tag`, by which a struct differs from the other members. */
+  readonly fits: (input: unknown, reading: Reading) => boolean
+  readonly isText: boolean
+  /** Members are tried in this order. */
+  readonly rank: number
+  readonly isTagged: boolean
+}
+
+const memberOf = (ast: AST): Member => {
+  const tag = typeTagOf(ast)
+  const json = jsonNodeOf(tag?.value ?? ast)
+  const literals = json._tag === "Objects" ? json.propertySignatures.filter(({ type }) => literalsOf(type)) : []
+  const decode = decoderOf(Schema.make<Schema.Codec<unknown, unknown>>(ast))
+  const fits = (input: unknown, reading: Reading) =>
+    !isObject(input) ||
+    literals.every(({ name, type }) => {
+      const field = input[name as string]
+      return field === undefined || isEmpty(field) || !(converterOf(type)(field, reading) instanceof Refusal)
+    })
+  return {
+    convert: converterOf(ast),
+    accepts: (converted) => Result.isSuccess(decode(converted)),
+    fits,
+    isText: isText(ast) || json._tag === "Unknown",
+    // JSON without a type tag belongs to a member without one. A cell with `1` is a number rather than `true`.
+    rank: tag !== undefined ? 3 : json._tag === "Boolean" ? 2 : json._tag === "Null" ? 0 : 1,
+    isTagged: tag !== undefined
+  }
+}
+
+/** The refusal of the member that was most likely meant. */
+const likeliest = (refusals: ReadonlyArray<Refusal>): Refusal => {
+  const specific = refusals.find(({ isMismatch }) => !isMismatch) ?? refusals.find(({ path }) => path.length > 0)
+  const expected = new Set(refusals.map(({ reason }) => reason.replace(/^Expected /, "")))
+  return specific ?? mismatch([...expected].join(" or "))
+}
+
+/** Converts by the first member that accepts the input. */
+const firstOf = (members: ReadonlyArray<Member>, input: unknown, reading: Reading): unknown => {
+  const fitting = members.filter(({ fits }) => fits(input, reading))
+  const candidates = fitting.length === 0 ? members : fitting
+  const refusals: Array<Refusal> = []
+  let unaccepted: unknown = absent
+  for (const member of candidates) {
+    const json = member.convert(input, reading)
+    if (json instanceof Refusal) {
+      // An ambiguous text must not become a value of the next type that happens to accept it.
+      if (json.option !== undefined && json.path.length === 0) return json
+      refusals.push(json)
+    } else if (member === candidates.at(-1) && unaccepted === absent) return json
+    else if (member.accepts(json)) return json
+    else if (unaccepted === absent) unaccepted = json
+  }
+  // The codec says which check has failed. But it must not get text that a member has refused, and it would misread.
+  return unaccepted === absent || refusals.some(({ isMismatch }) => !isMismatch) ? likeliest(refusals) : unaccepted
+}
+
+/**
+ * In a union with a string, a cell is something else only if JSON spells that just so. So `7` is a number and `null` is
+ * null, but `007`, `TRUE` and `Null` stay as they are.
+ */
+const besideText = (members: ReadonlyArray<Member>, cell: Cell, reading: Reading): unknown => {
+  const others = members.filter((member) => !member.isText)
+  const input = isEmpty(cell) ? null : parseJson(cell.text)
+  const isSpelled = typeof input === "object" ? !(input instanceof LongNumber) : JSON.stringify(input) === cell.text
+  if (isSpelled && typeof input !== "string" && !(input instanceof Refusal)) {
+    const untagged = isObject(input) || Array.isArray(input) ? others : others.filter((each) => !each.isTagged)
+    const json = untagged.length === 0 ? absent : firstOf(untagged, input, readingOf(cell, reading))
+    if (json instanceof Refusal ? !json.isMismatch : untagged.some(({ accepts }) => accepts(json))) return json
+  }
+  return firstOf([...members.filter((member) => member.isText), ...others], cell, reading)
+}
+
+const union = (ast: SchemaAST.Union): Convert => {
+  const members = membersOf(ast)
+    .map(memberOf)
+    .toSorted((one, other) => one.rank - other.rank)
+  const hasText = members.some((member) => member.isText)
+  const convert = parsing((input, reading) => firstOf(members, input, reading))
+  return (input, reading) =>
+    hasText && input instanceof Cell ? besideText(members, input, reading) : convert(input, reading)
+}

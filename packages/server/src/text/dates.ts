@@ -1,0 +1,141 @@
+/** Reads dates and times as people write them. `new Date` accepts nearly anything, and guesses. */
+/// <reference lib="esnext.temporal" />
+import type { Reading } from "./input.ts"
+import { Refusal } from "./Refusal.ts"
+
+type Day = readonly [year: number, month: number, day: number]
+
+/** What a text says. */
+interface Written {
+  /** The date and time on the wall clock, as if in UTC. */
+  readonly wallMillis: number
+  readonly hasTime: boolean
+  readonly offset: string | undefined
+  readonly zone: string | undefined
+}
+
+const yearFirst = /^(\d{4}|[+-]\d{6})([-/.])(\d\d?)\2(\d\d?)(?!\d)/
+const yearLast = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4})(?!\d)/
+const weekday = /^(?:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?:day)?,? /i
+const dayThenName = /^(?<day>\d\d?)(?:st|nd|rd|th|\.)?[ -](?<month>[a-z]{3,9})\.?,?[ -](?<year>\d{4})(?!\d)/i
+const nameThenDay = /^(?<month>[a-z]{3,9})\.? (?<day>\d\d?)(?:st|nd|rd|th)?,? (?<year>\d{4})(?!\d)/i
+const timeOfDay =
+  /^(?:(?:T|,? +)(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?:\s?([ap])m)? ?(Z|UTC|GMT|(?:UTC|GMT)?[+-]\d\d(?::?\d\d)?)?)?(?:\[([\w/+:-]+)\])?$/i
+const months = "january february march april may june july august september october november december".split(" ")
+
+const notADate = (text: string): Refusal =>
+  new Refusal("is not a date. Write it like 2025-01-31 or 2025-01-31T14:30Z", { text })
+
+const inOrder = (text: string, first: number, second: number, year: number, reading: Reading): Day | Refusal => {
+  const { isObserving, notation } = reading
+  const shown = first > 12 === second > 12 ? undefined : first > 12 ? "dmy" : "mdy"
+  if (isObserving && shown !== undefined) notation.dateOrders.add(shown)
+  const order = notation.given.dateOrder ?? shown ?? notation.dateOrders.unanimous
+  if (order === undefined && first !== second && first <= 12)
+    return new Refusal("is ambiguous: the day or the month may be first. Write it like 2025-01-31", {
+      text,
+      option: "dateOrder"
+    })
+  return order === "mdy" ? [year, first, second] : [year, second, first]
+}
+
+/** Returns the day with which a text begins, and the rest of the text. */
+const dayOf = (text: string, reading: Reading): readonly [Day | Refusal, string] => {
+  const iso = yearFirst.exec(text)
+  if (iso !== null) return [[Number(iso[1]), Number(iso[3]), Number(iso[4])], text.slice(iso[0].length)]
+  const local = yearLast.exec(text)
+  if (local !== null)
+    return [inOrder(text, Number(local[1]), Number(local[3]), Number(local[4]), reading), text.slice(local[0].length)]
+  const words = text.replace(weekday, "")
+  const named = dayThenName.exec(words) ?? nameThenDay.exec(words)
+  if (named === null) return [notADate(text), ""]
+  const { day, month, year } = named.groups!
+  const index = months.findIndex((name) => name.startsWith(month!.toLowerCase()))
+  return [index === -1 ? notADate(text) : [Number(year), index + 1, Number(day)], words.slice(named[0].length)]
+}
+
+const midnightOf = ([year, month, day]: Day): number | undefined => {
+  // `Date.UTC` would add 1900 to a year below 100.
+  const date = new Date(0)
+  const millis = date.setUTCFullYear(year, month - 1, day)
+  return date.getUTCMonth() === month - 1 && date.getUTCDate() === day ? millis : undefined
+}
+
+const millisOfDay = (time: RegExpExecArray): number | undefined => {
+  const [, hours = "0", minutes = "0", seconds = "0", fraction = "", half] = time
+  const [hour, minute, second] = [Number(hours), Number(minutes), Number(seconds)]
+  if (minute > 59 || second > 59 || (half === undefined ? hour > 23 : hour < 1 || hour > 12)) return undefined
+  const ofDay = half === undefined ? hour : (hour % 12) + (half.toLowerCase() === "p" ? 12 : 0)
+  return ((ofDay * 60 + minute) * 60 + second) * 1000 + Number(fraction.slice(0, 3).padEnd(3, "0"))
+}
+
+/** Returns `Z`, or an offset like `+01:00`. */
+const offsetOf = (text: string): string => {
+  const [, hours, minutes = "00"] = /([+-]\d\d):?(\d\d)?/.exec(text) ?? []
+  return hours === undefined ? "Z" : `${hours}:${minutes}`
+}
+
+const parse = (text: string, reading: Reading): Written | Refusal => {
+  const [day, rest] = dayOf(text, reading)
+  if (day instanceof Refusal) return day
+  const time = timeOfDay.exec(rest)
+  if (time === null) return notADate(text)
+  const [midnight, millis] = [midnightOf(day), millisOfDay(time)]
+  if (midnight === undefined) return new Refusal("is not a day of the calendar", { text })
+  const offset = time[6] === undefined ? undefined : offsetOf(time[6])
+  if (millis === undefined || (offset !== undefined && !/^Z|[01]\d:[0-5]\d$/.test(offset)))
+    return new Refusal("is not a time of day", { text })
+  const wallMillis = midnight + millis
+  if (Number.isNaN(new Date(wallMillis).getTime())) return notADate(text)
+  return { wallMillis, hasTime: time[1] !== undefined, offset, zone: time[7] }
+}
+
+const withoutZone = (text: string, example: string): Refusal =>
+  new Refusal(`has no time zone. Write it like ${example}`, { text, option: "timeZone" })
+
+export const isTimeZone = (zone: string): boolean => {
+  try {
+    return new Temporal.ZonedDateTime(0n, zone).epochMilliseconds === 0
+  } catch {
+    return false
+  }
+}
+
+const inZone = (text: string, { hasTime, offset, wallMillis }: Written, zone: string) => {
+  const wall = new Date(wallMillis).toISOString().slice(0, hasTime ? -1 : -14)
+  try {
+    return Temporal.ZonedDateTime.from(`${wall}${offset ?? ""}[${zone}]`, { disambiguation: "reject" })
+  } catch {
+    if (!isTimeZone(zone)) return new Refusal("is in an unknown time zone", { text })
+    return offset === undefined
+      ? new Refusal("is skipped or repeated when the clocks change. Add its offset, such as +01:00", { text })
+      : new Refusal("has an offset that its time zone does not have at that time", { text })
+  }
+}
+
+const offsetMillis = (offset: string): number =>
+  offset === "Z"
+    ? 0
+    : (offset[0] === "-" ? -60_000 : 60_000) * (Number(offset.slice(1, 3)) * 60 + Number(offset.slice(4)))
+
+/** Returns milliseconds since 1970. A day without a time begins at midnight in UTC, as in JavaScript. */
+export const readInstant = (text: string, reading: Reading): number | Refusal => {
+  const written = parse(text, reading)
+  if (written instanceof Refusal) return written
+  const { hasTime, offset, wallMillis } = written
+  if (written.zone === undefined && (offset !== undefined || !hasTime)) return wallMillis - offsetMillis(offset ?? "Z")
+  const zone = written.zone ?? reading.notation.given.timeZone
+  if (zone === undefined) return withoutZone(text, "2025-01-31T14:30Z or 2025-01-31T14:30+01:00")
+  const zoned = inZone(text, written, zone)
+  return zoned instanceof Refusal ? zoned : zoned.epochMilliseconds
+}
+
+/** Returns the JSON of a `DateTime.Zoned`. */
+export const readZoned = (text: string, reading: Reading): string | Refusal => {
+  const written = parse(text, reading)
+  if (written instanceof Refusal) return written
+  const zone = written.zone ?? written.offset?.replace("Z", "+00:00") ?? reading.notation.given.timeZone
+  if (zone === undefined) return withoutZone(text, "2025-01-31T14:30[Europe/Berlin]")
+  const zoned = inZone(text, written, zone)
+  return zoned instanceof Refusal ? zoned : `${new Date(zoned.epochMilliseconds).toISOString()}[${zone}]`
+}

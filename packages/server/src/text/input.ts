@@ -1,0 +1,62 @@
+/** What a person has typed, before a Schema gives it a meaning: JSON in which any part may be a `Cell`. */
+import type { Notation } from "./Notation.ts"
+import { Refusal } from "./Refusal.ts"
+
+/** Text without quotes or a type: a cell of a table, or a field of a form. */
+export class Cell {
+  readonly text: string
+  /** That of its column. Default: that of the whole input. */
+  readonly notation: Notation | undefined
+
+  constructor(text: string, notation?: Notation) {
+    this.text = text
+    this.notation = notation
+  }
+}
+
+/** A number of a JSON text that may have more digits than JavaScript keeps. */
+export class LongNumber {
+  readonly text: string
+
+  constructor(text: string) {
+    this.text = text
+  }
+}
+
+/** Up to 15 digits with a small exponent survive `JSON.parse`. */
+const mayBeRounded = /[\d.]{16}|\d[eE][+-]?\d{3}/
+
+const keepDigits = (_: string, value: unknown, context?: { readonly source?: string }): unknown =>
+  typeof value === "number" && mayBeRounded.test(context!.source!) ? new LongNumber(context!.source!) : value
+
+export const tooDeep: Refusal = new Refusal("The value is nested too deeply")
+
+/** Parses JSON without rounding its numbers. Returns an input, or a `Refusal`. */
+export const parseJson = (text: string): unknown => {
+  try {
+    // A reviver makes parsing several times slower.
+    return mayBeRounded.test(text) ? JSON.parse(text, keepDigits) : JSON.parse(text)
+  } catch (error) {
+    if (error instanceof RangeError) return tooDeep
+    // The error's own message may quote the text, and a secret in it.
+    const position = /at position (\d+)/.exec(String(error))?.[1]
+    const where = position === undefined ? "" : ` at character ${Number(position) + 1}`
+    return new Refusal(`It is not valid JSON${where}: names and text need double quotes`, { isMismatch: true })
+  }
+}
+
+export const isObject = (input: unknown): input is Readonly<Record<string, unknown>> =>
+  typeof input === "object" && input !== null && Object.getPrototypeOf(input) === Object.prototype
+
+/** What a converter needs beside its input. */
+export interface Reading {
+  readonly notation: Notation
+  /** Whether the input is read only for what it shows of the notation. */
+  readonly isObserving: boolean
+}
+
+/** Converts an input to the JSON of a Schema, or returns a `Refusal`. */
+export type Convert = (input: unknown, reading: Reading) => unknown
+
+export const readingOf = ({ notation }: Cell, reading: Reading): Reading =>
+  notation === undefined || notation === reading.notation ? reading : { notation, isObserving: reading.isObserving }

@@ -1,0 +1,111 @@
+/** Reads numbers as people write them: `1,234.5`, `1.234,5`, `1 234,5`, `1'234.5`, `−3` and `1.5E+03`. */
+import type { Reading } from "./input.ts"
+import type { Decimal } from "./Notation.ts"
+import { Refusal } from "./Refusal.ts"
+
+const plainInteger = /^-?\d+$/
+const signed = /^([+\-−]?)([\d.,'’ \u00a0\u202f\u2009]+)([eE][+-]?\d+)?$/
+
+/** Digits in groups of three, or in the Indian groups of two, and then a fraction. */
+const spellingWith = (point: string, other: string): RegExp =>
+  new RegExp(
+    `^(\\d*|[1-9]\\d{0,2}([${other}'’ \\u00a0\\u202f\\u2009])\\d{3}(?:\\2\\d{3})*|[1-9]\\d?(?:,\\d\\d)+,\\d{3})(?:[${point}](\\d*))?$`
+  )
+
+const spellings = { point: spellingWith(".", ","), comma: spellingWith(",", ".") }
+
+const digitsBy = (decimal: Decimal, body: string): string | undefined => {
+  const [, grouped, , fraction] = spellings[decimal].exec(body) ?? []
+  if (grouped === undefined || (grouped === "" && !fraction)) return undefined
+  if (decimal === "comma" && grouped.includes(",")) return undefined
+  const whole = grouped.replaceAll(/\D/g, "")
+  return fraction ? `${whole || "0"}.${fraction}` : whole
+}
+
+/** Chooses the decimal separator of a number like `1.234`, which is valid with either. */
+const settle = (text: string, body: string, isWhole: boolean, { isObserving, notation }: Reading) => {
+  const mark = body.includes(".") ? "point" : "comma"
+  if (isObserving && isWhole && !body.endsWith("000"))
+    notation.decimalsIfWhole.add(mark === "point" ? "comma" : "point")
+  return (
+    notation.decimalFor(mark) ??
+    new Refusal("is ambiguous: its separator may mark thousands or a fraction", { text, option: "decimal" })
+  )
+}
+
+const digitsOf = (text: string, body: string, isWhole: boolean, reading: Reading): string | undefined | Refusal => {
+  const by = { point: digitsBy("point", body), comma: digitsBy("comma", body) }
+  if (by.point === by.comma) return by.point
+  const given = reading.notation.given.decimal
+  if (given !== undefined) return by[given] ?? new Refusal(`is not a number with a decimal ${given}`, { text })
+  if (by.point !== undefined && by.comma !== undefined) {
+    const decimal = settle(text, body, isWhole, reading)
+    return decimal instanceof Refusal ? decimal : by[decimal]
+  }
+  const decimal = by.point === undefined ? "comma" : "point"
+  if (reading.isObserving) reading.notation.decimals.add(decimal)
+  return by[decimal]
+}
+
+/** Returns the number as JavaScript spells it, with all its digits. */
+export const readDecimal = (text: string, isWhole: boolean, reading: Reading): string | Refusal => {
+  if (plainInteger.test(text)) return text
+  const [, sign, body, exponent = ""] = signed.exec(text) ?? []
+  // Nobody separates thousands before an exponent.
+  const mantissa = exponent !== "" && /^\d[.,]\d+$/.test(body!) ? `${body}0000` : body
+  const digits = mantissa === undefined ? undefined : digitsOf(text, mantissa, isWhole, reading)
+  if (digits === undefined) return new Refusal("is not a number", { text })
+  if (digits instanceof Refusal) return digits
+  return `${sign === "" || sign === "+" ? "" : "-"}${mantissa === body ? digits : digits.slice(0, -4)}${exponent}`
+}
+
+/** A number as digits without zeros at either end, times a power of ten. */
+const scientificOf = (decimal: string): { readonly digits: string; readonly power: number } => {
+  const [mantissa, exponent = "0"] = decimal.replace(/^-/, "").split(/e/i)
+  const [whole, fraction = ""] = mantissa!.split(".")
+  const all = (whole + fraction).replace(/^0+/, "")
+  const digits = all.slice(0, all.search(/[1-9]0*$/) + 1)
+  return { digits, power: digits === "" ? 0 : Number(exponent) - fraction.length + all.length - digits.length }
+}
+
+const isSame = (one: string, other: string): boolean => {
+  const [a, b] = [scientificOf(one), scientificOf(other)]
+  return a.digits === b.digits && a.power === b.power
+}
+
+/** A fraction becomes the nearest number, as in any program. Digits before the point must not change. */
+const isRounded = (decimal: string, number: number, isWhole: boolean): boolean => {
+  const size = Math.abs(number)
+  if (size === Infinity) return true
+  if (size <= Number.MAX_SAFE_INTEGER)
+    return (size === 0 || (isWhole && Number.isInteger(size))) && !isSame(decimal, String(size))
+  const isMeasure = size >= 1e21 && /e/i.test(decimal)
+  return !isMeasure && !isSame(decimal, String(size)) && !isSame(decimal, String(BigInt(size)))
+}
+
+export const toNumber = (decimal: string, isWhole: boolean): number | Refusal => {
+  const number = Number(decimal)
+  const isShort = decimal.length < 16 && number !== 0 && Math.abs(number) < 1e15
+  return !isShort && isRounded(decimal, number, isWhole)
+    ? new Refusal("would be rounded, because a number can't hold it", { text: decimal })
+    : number
+}
+
+/** A larger exponent would let a few characters fill the memory. */
+const maxPower = 1000
+
+/** Returns the digits of a whole number. */
+export const toInteger = (decimal: string): string | Refusal => {
+  if (plainInteger.test(decimal)) return decimal
+  const { digits, power } = scientificOf(decimal)
+  if (power < 0) return new Refusal("is not a whole number", { text: decimal })
+  // A spreadsheet shows a long id as 1.23457E+18, and saves only those digits.
+  if (/e/i.test(decimal) && digits.length + power > 15)
+    return new Refusal("may have lost digits. Write all of them", { text: decimal })
+  return `${decimal.startsWith("-") ? "-" : ""}${digits || "0"}${"0".repeat(power)}`
+}
+
+export const toBigDecimal = (decimal: string): string | Refusal =>
+  Math.abs(Number(/e(.*)/i.exec(decimal)?.[1] ?? 0)) > maxPower
+    ? new Refusal(`has an exponent beyond ${maxPower}`, { text: decimal })
+    : decimal

@@ -1,0 +1,202 @@
+/** Converts typed text to the JSON of a value without parts. */
+import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
+import { JsonCodec } from "@weft/domain/internal"
+import { readInstant, readZoned } from "./dates.ts"
+import { readDuration } from "./durations.ts"
+import { Cell, type Convert, LongNumber, type Reading, readingOf } from "./input.ts"
+import { idOf, jsonNodeOf, type Layer, layersOf, literalsOf, representationOf } from "./layers.ts"
+import { readDecimal, toBigDecimal, toInteger, toNumber } from "./numbers.ts"
+import { Refusal } from "./Refusal.ts"
+
+type AST = SchemaAST.AST
+type Read = (text: string, reading: Reading) => unknown
+
+export const mismatch = (expected: string): Refusal => new Refusal(`Expected ${expected}`, { isMismatch: true })
+
+const then = <A>(read: A | Refusal, next: (value: A) => unknown): unknown =>
+  read instanceof Refusal ? read : next(read)
+
+/** Reads a cell with `read`, and other input with `orElse`. */
+const scalar = (expected: string, read: Read, orElse: Convert): Convert => {
+  const empty = new Refusal(`Expected ${expected}, but it is empty`)
+  return (input, reading) => {
+    if (!(input instanceof Cell)) return orElse(input, reading)
+    const text = input.text.trim()
+    return text === "" ? empty : read(text, readingOf(input, reading))
+  }
+}
+
+/** For a type that JSON writes as a string. */
+const spelled = (expected: string, read: Read, orElse: Convert = () => mismatch(expected)): Convert => {
+  const convert = scalar(expected, read, orElse)
+  return (input, reading) => convert(typeof input === "string" ? new Cell(input) : input, reading)
+}
+
+const digitsOf = (input: unknown): string | undefined =>
+  input instanceof LongNumber ? input.text : typeof input === "number" ? String(input) : undefined
+
+/** For a number that JSON writes as a string, to keep its digits. */
+const exact = (expected: string, isWhole: boolean, finish: (decimal: string) => unknown): Convert =>
+  spelled(
+    expected,
+    (text, reading) => then(readDecimal(text, isWhole, reading), finish),
+    (input) => then(digitsOf(input) ?? mismatch(expected), finish)
+  )
+
+const specialNumbers = new Set<unknown>(["NaN", "Infinity", "-Infinity", "-0"])
+
+const number = (isWhole: boolean): Convert =>
+  scalar(
+    "a number",
+    (text, reading) => {
+      if (specialNumbers.has(text)) return text
+      const decimal = readDecimal(text, isWhole, reading)
+      // A spreadsheet shows a small negative number as -0.00.
+      return decimal instanceof Refusal ? decimal : toNumber(decimal, isWhole) || 0
+    },
+    (input) => {
+      if (input instanceof LongNumber) return toNumber(input.text, isWhole)
+      return typeof input === "number" || specialNumbers.has(input) ? input : mismatch("a number")
+    }
+  )
+
+const [anyNumber, wholeNumber] = [number(false), number(true)]
+
+const numberAsText: Convert = (input, reading) => {
+  const cell = typeof input === "string" ? new Cell(input) : input
+  return then(anyNumber(cell, reading), String)
+}
+
+const instant = spelled("a date", (text, reading) =>
+  then(readInstant(text, reading), (at) => new Date(at).toISOString())
+)
+const instantAsNumber = spelled("a date", readInstant, wholeNumber)
+
+/** For a time that the Schema itself writes as milliseconds. */
+const millis: Convert = (input, reading) =>
+  (input instanceof Cell && /^\s*-?\d+\s*$/.test(input.text) ? wholeNumber : instantAsNumber)(input, reading)
+
+const infinite = new Map([
+  ["Infinity", "Infinity"],
+  ["-Infinity", "NegativeInfinity"]
+])
+
+const nanosPerMilli = 1_000_000n
+
+const durationJson = (nanos: bigint): unknown =>
+  nanos % nanosPerMilli === 0n && Number.isSafeInteger(Number(nanos / nanosPerMilli))
+    ? { _tag: "Millis", value: Number(nanos / nanosPerMilli) }
+    : { _tag: "Nanos", value: String(nanos) }
+
+/** `asJson` reads the object that is the JSON of a `Duration`. */
+export const duration = (asJson: Convert): Convert =>
+  spelled(
+    "a duration",
+    (text, reading) => {
+      if (text.startsWith("{")) return asJson(new Cell(text), reading)
+      return infinite.has(text) ? { _tag: infinite.get(text) } : then(readDuration(text, reading), durationJson)
+    },
+    (input, reading) => (digitsOf(input) === undefined ? asJson(input, reading) : mismatch("a duration with its unit"))
+  )
+
+const durationAsText = spelled("a duration", (text, reading) =>
+  infinite.has(text)
+    ? text
+    : then(readDuration(text, reading), (nanos) =>
+        nanos % nanosPerMilli === 0n ? `${nanos / nanosPerMilli} millis` : `${nanos} nanos`
+      )
+)
+
+const booleans = new Map([
+  ...["true", "t", "yes", "y", "on", "1"].map((word) => [word, true] as const),
+  ...["false", "f", "no", "n", "off", "0"].map((word) => [word, false] as const)
+])
+
+const boolean = scalar(
+  "true or false",
+  (text) => booleans.get(text.toLowerCase()) ?? new Refusal("is neither true nor false", { text }),
+  (input) => (typeof input === "boolean" ? input : mismatch("true or false"))
+)
+
+const string: Convert = (input) => {
+  if (input instanceof Cell) return input.text
+  return typeof input === "string" ? input : mismatch("a string")
+}
+
+const nothing: Convert = (input) =>
+  input === null || (input instanceof Cell && /^(?:null)?$/i.test(input.text.trim())) ? null : mismatch("null")
+
+/** A message lists at most this many literals. */
+const maxListed = 12
+
+const oneOf = (literals: ReadonlyArray<unknown>): Convert => {
+  const listed = literals.slice(0, maxListed).map((literal) => JSON.stringify(literal))
+  const other = mismatch(`${listed.join(" or ")}${literals.length > maxListed ? " or …" : ""}`)
+  const all = new Set(literals)
+  const byFolded = Map.groupBy(all, (literal) => String(literal).toLowerCase())
+  return (input, reading) => {
+    if (!(input instanceof Cell)) {
+      const json = input instanceof LongNumber ? toNumber(input.text, false) : input
+      return all.has(json) ? json : other
+    }
+    const text = input.text.trim()
+    const alike = byFolded.get(text.toLowerCase())
+    const meanings = [input.text, text, alike?.length === 1 ? alike[0] : undefined]
+    const found = meanings.find((meaning) => all.has(meaning))
+    return found ?? [anyNumber(input, reading), boolean(input, reading)].find((meaning) => all.has(meaning)) ?? other
+  }
+}
+
+/** What decodes the text or the number of a type. A Schema with other code gives that text a meaning of its own. */
+const decoderOf = (link: SchemaAST.Link | undefined): unknown => link?.transformation.decode
+
+const convertersByDecoder = new Map(
+  (
+    [
+      [instant, Schema.Date, Schema.DateFromString, Schema.DateTimeUtc, Schema.DateTimeUtcFromString],
+      [millis, Schema.DateFromMillis, Schema.DateTimeUtcFromMillis],
+      [spelled("a date", readZoned), Schema.DateTimeZoned, Schema.DateTimeZonedFromString],
+      [exact("a whole number", true, toInteger), Schema.BigInt, Schema.BigIntFromString],
+      [exact("a number", false, toBigDecimal), Schema.BigDecimal, Schema.BigDecimalFromString],
+      [numberAsText, Schema.NumberFromString],
+      [durationAsText, Schema.DurationFromString]
+    ] as const
+  ).flatMap(([convert, ...schemas]) =>
+    schemas.map((schema) => [decoderOf(JsonCodec.of(schema).ast.encoding![0]), convert] as const)
+  )
+)
+
+const checksOf = (checks: ReadonlyArray<SchemaAST.Check<any>> = []): ReadonlyArray<SchemaAST.Check<any>> =>
+  checks.flatMap((check) => (check._tag === "FilterGroup" ? [check, ...checksOf(check.checks)] : [check]))
+
+/** The catalog describes a time in milliseconds as a whole number in the range of `Date`. */
+const isTimeRange = ({ annotations }: SchemaAST.Check<any>): boolean =>
+  JSON.stringify(representationOf(annotations)?.payload) === JSON.stringify({ minimum: -8.64e15, maximum: 8.64e15 })
+
+/** The layer of a number. The JSON of most is a union with the strings for NaN and the infinities. */
+const numberLayerOf = (layers: ReadonlyArray<Layer>): number =>
+  layers.findLastIndex(({ ast }, i) => ast._tag === "Number" && layers.slice(i + 1).every(isUnion))
+
+const isUnion = ({ ast }: Layer): boolean => ast._tag === "Union"
+
+/** Whether any text is its own value. */
+export const isText = (ast: AST): boolean => scalarOf(ast) === string
+
+/** Returns `undefined` for a node with parts. */
+export const scalarOf = (ast: AST): Convert | undefined => {
+  const layers = layersOf(ast)
+  const numberAt = numberLayerOf(layers)
+  const known = convertersByDecoder.get(decoderOf(layers[(numberAt === -1 ? layers.length - 1 : numberAt) - 1]?.link))
+  if (known !== undefined) return known
+  if (numberAt !== -1) {
+    const checks = checksOf(layers[numberAt]!.ast.checks)
+    if (checks.some(isTimeRange)) return millis
+    return checks.some((check) => idOf(check) === "isInt") ? wholeNumber : anyNumber
+  }
+  const literals = literalsOf(ast)
+  if (literals !== undefined) return oneOf(literals)
+  const { _tag } = jsonNodeOf(ast)
+  if (_tag === "String" || _tag === "TemplateLiteral") return string
+  return _tag === "Boolean" ? boolean : _tag === "Null" ? nothing : undefined
+}
