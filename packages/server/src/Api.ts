@@ -14,6 +14,7 @@
  */
 import type * as Schema from "effect/Schema"
 import type * as Types from "effect/Types"
+import type * as Workflow from "effect/workflow/Workflow"
 import type * as Coordination from "@weft/domain/Coordination"
 import type { DBytes } from "@weft/domain/DBytes"
 import type { ByKey, DCounter } from "@weft/domain/DCounter"
@@ -69,6 +70,7 @@ import { queryMember, type ServerQuery } from "./collections/functions/query.ts"
 import { queueKind } from "./collections/queues/queue.ts"
 import { refKind } from "./collections/data/ref.ts"
 import { functionMember, type ServerFunction } from "./collections/functions/serverFunction.ts"
+import { type ServerWorkflowOf, type Signals, workflowMember } from "./collections/functions/workflow.ts"
 import { setKind } from "./collections/data/set.ts"
 import { topicKind } from "./collections/queues/topic.ts"
 import { storedTuplesMember } from "./collections/tuples/stored.ts"
@@ -432,4 +434,13 @@ export const fn = <const O extends OfCalls & Pick<Tx.Options, "retry" | "timeout
     functionMember({ ...options, ...schemasOf(name, options), name, store: storeOf(options) }),
     options
   )
+}
+
+/** Declares a `ServerWorkflow`, with the `signals` that clients may send. The server may add `allows` to the options. */
+export const workflow = <W extends Workflow.Any, const S extends Signals = {}>(
+  definition: W,
+  options: { readonly signals?: S | undefined } = {}
+): Declaration<ServerWorkflowOf<W, Types.NoInfer<S>, any>, { readonly signals?: Types.NoInfer<S> | undefined }> => {
+  checkOptions("Api.workflow", options, { signals: true })
+  return declaration(workflowMember(definition, options.signals ?? {}, storeOf({})), options)
 }

@@ -35,7 +35,10 @@ export const Entry = Schema.Struct({
   ),
   /** Names of mutexes, semaphores, locks with modes, latches, barriers and elections. */
   coordination: Schema.optionalKey(Names),
-  /** Names of the functions and live queries of a server. These run with the server's permissions. */
+  /**
+   * Names of the functions and live queries of a server, and of the operations of its workflows, such as `Order.start`.
+   * These run with the server's permissions.
+   */
   functions: Schema.optionalKey(Names)
 })
 

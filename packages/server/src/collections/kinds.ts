@@ -24,6 +24,7 @@ import { queryKind } from "./functions/query.ts"
 import { queueKind } from "./queues/queue.ts"
 import { refKind } from "./data/ref.ts"
 import { functionKind } from "./functions/serverFunction.ts"
+import { workflowKind } from "./functions/workflow.ts"
 import { setKind } from "./data/set.ts"
 import { topicKind } from "./queues/topic.ts"
 import { storedTuplesKind } from "./tuples/stored.ts"
@@ -45,7 +46,8 @@ export const kinds = [
   treeKind,
   coordinationKind,
   queryKind,
-  functionKind
+  functionKind,
+  workflowKind
 ] as const
 
 /** Throws `TypeError` if the handle is of no kind. */
@@ -60,6 +62,8 @@ export const memberOf = (tag: string, handle: unknown): Member => {
     throw new TypeError(
       `"${tag}" is a tuple space without a store, which a server can't offer. Create it with StoreTupleSpace.make. To keep it in memory, give the server InprocBackend.layer()`
     )
+  if (hasProperty(handle, "payloadSchema"))
+    throw new TypeError(`"${tag}" is a plain workflow. To offer it, pass it to ServerWorkflow.make`)
   throw new TypeError(`"${tag}" is not a collection: pass handles from DMap.make and the like`)
 }
 
@@ -106,10 +110,12 @@ export type Services<C> = { [N in keyof C]: TypesOf<C[N]>["services"] }[keyof C]
 type StoreId = { readonly key: `@weft/Store/${string}` }
 
 /**
- * The services that the Schemas of a collection need, which a client would have to provide too. `never` for a function
- * or a query, whose services are only needed on the server.
+ * The services that the Schemas of a collection need, which a client would have to provide too. `never` for a function,
+ * a query or a workflow, whose services are only needed on the server.
  */
-type CodecServices<H> = H extends (payload: never) => unknown ? never : Exclude<TypesOf<H>["services"], StoreId>
+type CodecServices<H> = H extends ((payload: never) => unknown) | { readonly "~serverWorkflow": unknown }
+  ? never
+  : Exclude<TypesOf<H>["services"], StoreId>
 
 /**
  * Rejects what is not a collection, and collections whose values need services to be encoded. It replaces the type of

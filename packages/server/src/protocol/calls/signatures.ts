@@ -24,7 +24,7 @@ export const signatureHeader = "weft-signature"
 
 /** What the text of a signature has, as JSON. */
 export interface Shapes {
-  readonly kind: "collection" | "function" | "query"
+  readonly kind: "collection" | "function" | "query" | "workflow"
   readonly payload: Shape
   readonly success: Shape
   readonly error: Shape

@@ -38,7 +38,8 @@ const cachedClient = cachedByText<ClientSchemas | undefined>()
 /** Returns the Schemas of a client with this signature of a function, unless it knows all fields of the payload. */
 const clientOfFunction = (member: Member, text: string): ClientSchemas | undefined => {
   const own = member.signature!()
-  if (member.query !== undefined || text === own.text || isTooLong(text, own)) return undefined
+  // A query stores nothing, and a workflow replaces no stored payload.
+  if (member.table["call"]?.mode !== "write" || text === own.text || isTooLong(text, own)) return undefined
   return cachedClient(own, text, () => {
     try {
       const client = new ClientSchemas(describedOf(member), asCollection(text))

@@ -33,7 +33,7 @@ const compareSignatures = (client: Shapes, server: Shapes): Verdict => {
   if (client.kind !== server.kind) return { compatibility: "none", why: `it is a ${server.kind} on the server` }
   const parts = [
     compareShape("payload", client.payload, server.payload, true),
-    compareShape("success", server.success, client.success, server.kind === "query"),
+    compareShape("success", server.success, client.success, server.kind !== "function"),
     compareShape("error", server.error, client.error, true)
   ]
   return (

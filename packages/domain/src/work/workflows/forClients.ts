@@ -1,0 +1,55 @@
+/**
+ * Reads executions for the typed clients of a server (`ServerWorkflow.ts` of `@weft/server`), in the transaction of a
+ * call. Effect's `WorkflowEngine` can't do that: it has no typed errors, and waits only outside of transactions.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
+import type * as Workflow from "effect/workflow/Workflow"
+import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
+import { invalidInput, undecodable } from "../../backend/errors.ts"
+import { readStored } from "../../data/schema/registry/SchemaCells.ts"
+import * as Operation from "../../stm/operations/Operation.ts"
+import { Store } from "../../stm/store/Store.ts"
+import * as Tx from "../../stm/Tx.ts"
+import { engines } from "./manage.ts"
+import type { Ref } from "./stored/entries.ts"
+import { decodeExit, jsonCodec } from "./stored/outcomes.ts"
+
+/** The executions of the caller's engine. A call is one transaction, so they must be in the caller's store. */
+export const ownExecutions = Effect.gen(function* () {
+  const shared = engines.get(yield* WorkflowEngine)
+  if (shared?.store.engine === (yield* Store).engine) return shared.executions
+  return yield* invalidInput(
+    "A server offers workflows only with Weft's engine on its own Store. Nothing was done. Provide WeftWorkflow.layer() and the server with the same Store"
+  )
+})
+
+const orUndecodable = <A>([tag, id]: Ref, what: string, decode: Effect.Effect<A, Schema.SchemaError>) =>
+  Effect.mapError(decode, ({ message }) =>
+    undecodable(
+      `The server can't read the ${what} of execution ${JSON.stringify(id)} of workflow ${JSON.stringify(tag)}: ${message}. Nothing was changed. Give it the Schemas of the workers`,
+      { key: id }
+    )
+  )
+
+/**
+ * Returns the effects that decode the payload of an execution, and its `exit` if it has ended. Returns `undefined` if
+ * there is no such execution, or if its deletion has begun.
+ *
+ * `willWait`: the caller waits unless there is an exit. The journal is then read outside its transaction, so that the
+ * steps of all executions don't wake its process. It reads the journal's Schemas instead, so that a drop or a reset
+ * does wake it.
+ */
+export const findExecution = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, willWait: boolean) {
+  const ref: Ref = [workflow._tag, id]
+  const executions = yield* ownExecutions
+  const result = Option.getOrUndefined(yield* executions.results.get(ref))
+  const read = executions.entry(ref, "start")
+  const schemas = Operation.make(Store, "workflow.schemas", (tx) => readStored(tx, executions.journal.name))
+  const start = yield* willWait && result === undefined ? Effect.andThen(schemas, Tx.outside(read)) : read
+  if (start === undefined) return undefined
+  const payload = Effect.suspend(() => jsonCodec(workflow.payloadSchema).decode(start.value))
+  const exit = result && Effect.suspend(() => decodeExit(workflow, result.value))
+  return { payload: orUndecodable(ref, "payload", payload), exit: exit && orUndecodable(ref, "result", exit) }
+})
