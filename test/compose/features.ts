@@ -250,7 +250,7 @@ export const others: Record<string, string> = {
   "It has values, types or settings, and no operation on a store.": `
     Api Key Paging RetryPolicy Sessions StoreError Tokens TupleSpace WorkerRuntimes`,
   "It uses no store of its caller.": "FenceVerifier JobThreads LocalLock LocalTupleSpace Members WorkerHost",
-  "It goes through a feature that has a row.": "Atoms Live Login Permissions View",
+  "It goes through a feature that has a row.": "Atoms Live Login Permissions ServerWorkflow View",
   "It would take the store away from the other rows. test/joins has its refusal.": "Move"
 }
 

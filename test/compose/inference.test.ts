@@ -35,6 +35,8 @@ import {
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Replicated from "@weft/raft/Replicated"
 import { Api, Login, ServerFunction, ServerQuery } from "@weft/server"
+import * as ServerWorkflow from "@weft/server/ServerWorkflow"
+import { Order } from "../../packages/server/test/support/orderApi.ts"
 import * as StoreServer from "@weft/server/StoreServer"
 import { LocalTupleSpace, StoreTupleSpace, type TupleSpace, Worker } from "@weft/tuplespace"
 
@@ -158,6 +160,9 @@ it("a declaration keeps its defaults where its type arguments may be any", () =>
     (ServerQuery.make("a", { run }) satisfies ServerQuery.ServerQuery<any, any, any, any>)(),
     ServerQuery.make("a", { run })()
   )
+  type AnyWorkflow = ServerWorkflow.ServerWorkflow<any, any, any, any, any>
+  equal(ServerWorkflow.make(Order) satisfies AnyWorkflow, ServerWorkflow.make(Order))
+  equal(Api.workflow(Order) satisfies Api.Declaration<AnyWorkflow, any>, Api.workflow(Order))
 })
 
 it("an annotation can't put a collection into a named store", () => {

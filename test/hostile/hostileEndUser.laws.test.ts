@@ -14,6 +14,7 @@ import { Backend } from "@weft/domain/Backend"
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Prng from "@weft/domain/testing/Prng"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as StoreServer from "@weft/server/StoreServer"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { hangMillis, withLongLease } from "@weft/domain/test/timeouts"
@@ -49,7 +50,10 @@ const start = Effect.gen(function* () {
   yield* locally(Effect.all([fill(world.known), fill(world.hidden), notes.setMany(ofBob), emails.set(canary, "taken")]))
   yield* locally(notes.totals.ofUser.get("bob"))
   // Even this option must not open the raw store to end users.
-  const server = Layer.provide(StoreServer.layerWith(served, { port: 0, login, rawStore: true }), Store.layer())
+  const server = Layer.provide(
+    StoreServer.layerWith(served, { port: 0, login, rawStore: true }),
+    Layer.provideMerge(WeftWorkflow.layer(), Store.layer())
+  )
   const { address } = Context.get(yield* Effect.provideContext(Layer.build(server), backend), SocketServer)
   const cursors = yield* locally(
     Effect.forEach([1, 2, 100], (limit) => Effect.map(notes.page({ prefix: ["bob"], limit }), ({ next }) => next))

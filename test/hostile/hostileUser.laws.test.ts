@@ -34,6 +34,7 @@ import { withoutReports } from "@weft/domain/test/withoutReports"
 import * as Collections from "@weft/server/Collections"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { permissions } from "@weft/server/Permissions"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as StoreServer from "@weft/server/StoreServer"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { hangMillis, withLongLease } from "@weft/domain/test/timeouts"
@@ -103,6 +104,10 @@ const victimCells = (cells: ReadonlyArray<Entry>): ReadonlyArray<string> =>
       ({ key }) =>
         !["weft.calls", "weft.pipelines"].some((name) => key.includes(`${name}\0\b`) || key.includes(`${name}\0\x02`))
     )
+    // All workflows share the engine's maps, and so their Schemas and sizes. Each entry names its workflow.
+    .filter(
+      ({ key }) => !/mine workflow|^\((null, "schema", "workflow\/\w+"|"workflow\/\w+", null, "size")/.test(format(key))
+    )
     // The server sets a reminder for the outcomes that it keeps, whoever has called.
     .filter(({ key }) => !/^\(null, "due", \d+, "weft\.(calls|pipelines)"\)$/.test(format(key)))
     .filter(({ key }) => !key.includes(" waiters\0"))
@@ -114,7 +119,10 @@ const start = Effect.fnUntraced(function* (address: string) {
   const store = yield* Layer.build(Backends.layer(address))
   const server = yield* Effect.provideContext(
     Layer.build(
-      Layer.provide(StoreServer.layerWith(world.served, { port: 0, token, users, rawStore: true }), Store.layer())
+      Layer.provide(
+        StoreServer.layerWith(world.served, { port: 0, token, users, rawStore: true }),
+        Layer.provideMerge(WeftWorkflow.layer(), Store.layer())
+      )
     ),
     store
   )

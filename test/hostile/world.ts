@@ -4,11 +4,13 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
+import { DurableDeferred, Workflow } from "effect/workflow"
 import * as D from "@weft/domain"
 import * as Coordination from "@weft/domain/Coordination"
 import * as Lock from "@weft/domain/Lock"
 import * as ServerFunction from "@weft/server/ServerFunction"
 import * as ServerQuery from "@weft/server/ServerQuery"
+import * as ServerWorkflow from "@weft/server/ServerWorkflow"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 
 /** A marker in the victims' names, keys and values. The hostile user never sends it, and must never receive it. */
@@ -45,7 +47,11 @@ const membersOf = (prefix: string) => {
       payload,
       success,
       run: ({ key }) => map.remove(key)
-    })
+    }),
+    workflow: ServerWorkflow.make(
+      Workflow.make(`${prefix.replace(canary, "")} workflow`, { payload, success, idempotencyKey: ({ key }) => key }),
+      { signals: { go: DurableDeferred.make("go", { success: value }) } }
+    )
   }
 }
 

@@ -79,7 +79,7 @@ const idle = Record.mapKeys(
 )
 
 describe("an idle wait or stream makes no call, and wakes promptly", () => {
-  it.for(Object.entries(idle))("%s has no timer", ([name, row]) => {
+  it.for(Object.entries(idle).filter(([, { isRemote }]) => !isRemote))("%s has no timer", ([name, row]) => {
     const stage = new Stage()
     return stage.run(Effect.andThen(idleTwice(stage, { [name]: row }, false), expectNoTimer(stage)), "1000 days")
   })

@@ -31,7 +31,7 @@ export const others: Record<string, string> = {
   "It is no operation: it makes a handle, a backend or a Layer, or is a plain value or function.": `
     Api.barrier Api.bytes Api.coordination Api.counter Api.countersByKey Api.doc Api.election Api.fn Api.implement
     Api.jobs Api.latch Api.list Api.locks Api.map Api.mutex Api.of Api.priorityQueue Api.query Api.queue
-    Api.readWriteLock Api.ref Api.remote Api.semaphore Api.set Api.topic Api.tupleSpace Atoms.make
+    Api.readWriteLock Api.ref Api.remote Api.semaphore Api.set Api.topic Api.tupleSpace Api.workflow Atoms.make
     BackendRegistry.Registry BackendRegistry.builtIn Backends.BackendConfig Backends.layer Backends.layerConfig
     Backends.withoutPassword BrowserClient.layer Catalog.StoredChecks CephBackend.layer CephBackend.make Client.layer
     Collections.layerHandlers Collections.layerRemote Collections.remote Collections.rpcs Coordination.barrier
@@ -49,6 +49,7 @@ export const others: Record<string, string> = {
     Replicated.define Replicated.inChunks Replicated.layer Replicated.make Replicated.since ReplicatedThread.layer
     ReplicatedThread.make RetryPolicy.layer RetryPolicy.linear RetryPolicy.times RetryPolicy.toSchedule Permissions.Commit
     Permissions.Entry Permissions.User Permissions.audit Permissions.permissions ServerFunction.Lease ServerFunction.make ServerQuery.make
+    ServerWorkflow.make
     Sessions.Lease Sessions.Owner SqliteLogStorage.layer StoreError.Reason StoreServer.layer StoreServer.layerMount
     StoreServer.layerRoute StoreServer.layerWith StoreTupleSpace.make Tcp.layerClient Tcp.layerServer
     TcpTransport.make TupleSpace.any TupleSpace.is TupleSpace.where WeftCluster.layer WeftKeyValueStore.layer

@@ -55,7 +55,7 @@ type Way = (typeof ways)[number]
 
 const setUp = Effect.fnUntraced(function* (stage: Stage, way: Way) {
   const isRemote = way === "over RPC"
-  const rows = Record.filter(table, ({ isLocal }) => !(isRemote && isLocal))
+  const rows = Record.filter(table, (row) => (isRemote ? row.isLocal : row.isRemote) !== true)
   const forRows = <R>(run: (row: Row, name: string) => Effect.Effect<unknown, unknown, R> | undefined) =>
     Effect.forEach(Object.entries(rows), ([name, row]) => run(row, name) ?? Effect.void)
   const other = yield* stage.healthy
@@ -150,7 +150,7 @@ const statesAfterRemoval = (isRemote: boolean) => ({
   "DTopic.messages": "1 InvalidInput",
   "Subscription.process": "1 InvalidInput",
   "Subscription.worker": "1 InvalidInput",
-  ...(!isRemote && { "Subscription.take": "1 InvalidInput" })
+  ...(isRemote ? { "RemoteWorkflow.awaitResult": "1 NoWorkflowResult" } : { "Subscription.take": "1 InvalidInput" })
 })
 
 /** A Layer has no caller that could get an error. */

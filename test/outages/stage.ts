@@ -6,6 +6,7 @@ import { type Context, Deferred, Duration, Effect, Exit, Latch, Layer, Logger, R
 import type { Protocol } from "effect/rpc/RpcClient"
 import { Store, type StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { commitUnknown, overloaded, unavailable } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { StoreOptions } from "@weft/domain/Store"
@@ -159,7 +160,7 @@ export class Stage {
       const network = new Network(world, { delay: 0, loss: 0 })
       const server = Layer.provide(
         StoreServer.layerWith<{}>(api, { token: Redacted.make(tokenOf("client")), rawStore: true }),
-        Store.layer(this.faulty)
+        Layer.provideMerge(WeftWorkflow.layer(), Store.layer(this.faulty))
       )
       const servers = yield* Effect.forEach(hosts, (host) =>
         Effect.provideService(open(server), OpenPort, () => network.listen(world.addHost(host)))

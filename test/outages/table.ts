@@ -6,7 +6,7 @@
  */
 import { Effect, Layer, Option, Schema, Stream, SubscriptionRef } from "effect"
 import { PersistedQueue } from "effect/persistence"
-import { Workflow } from "effect/workflow"
+import { DurableDeferred, Workflow } from "effect/workflow"
 import {
   type Changes,
   Coordination,
@@ -31,8 +31,10 @@ import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { Operation } from "@weft/domain/unstable"
 import * as ServerQuery from "@weft/server/ServerQuery"
+import * as ServerWorkflow from "@weft/server/ServerWorkflow"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { layerInstantCrypto } from "../../packages/server/test/support/orders.ts"
 
 export type Step = Effect.Effect<unknown, unknown, any>
 
@@ -51,6 +53,8 @@ interface Subject<H> {
   readonly produce?: (handle: H, n: number) => Step
   /** A client of a server does not have the operation. */
   readonly isLocal?: true
+  /** Only a client of a server has the operation. */
+  readonly isRemote?: true
   /** The operation may fail in an outage until it has begun to wait. */
   readonly mustWaitFirst?: true
   /**
@@ -196,6 +200,23 @@ const workflow = subject((name) => Workflow.make(name, { payload: { n: value }, 
   isLocal: true
 })
 
+const Go = DurableDeferred.make("go")
+const Awaited = Workflow.make("Awaited", { payload: { n: value }, idempotencyKey: ({ n }) => `${n}`, success: value })
+const awaitedId = (n: number) => Effect.provide(Awaited.executionId({ n }), layerInstantCrypto)
+const withEngine = Effect.provide([WeftWorkflow.layer(), layerInstantCrypto])
+/** A worker runs only while an execution ends, so that it does not outlive a reset or a drop. */
+const servedWorkflow = subject(() => ServerWorkflow.make(Awaited), {
+  prepare: () => withEngine(forEachNumber((n) => Awaited.execute({ n }, { discard: true }))),
+  produce: (_, n) =>
+    Effect.gen(function* () {
+      const token = yield* DurableDeferred.tokenFromPayload(Go, { workflow: Awaited, payload: { n } })
+      yield* DurableDeferred.succeed(Go, { token, value: undefined })
+      const worker = Awaited.toLayer((payload) => Effect.as(DurableDeferred.await(Go), payload.n))
+      yield* Effect.provide(Awaited.execute({ n }), worker)
+    }).pipe(withEngine),
+  isRemote: true
+})
+
 /** A row's name is the operation's name, followed by a comma and the variant if there is one. */
 export const table: Readonly<Record<string, Row>> = {
   "DQueue.take": repeating(queue, (h, see) => Effect.flatMap(h.take, see)),
@@ -339,6 +360,14 @@ export const table: Readonly<Record<string, Row>> = {
   ),
   "WeftPersistedQueue.layerStore": row(persisted, (h, see) =>
     Effect.flatMap(h, (made) => Effect.forever(made.take(see)))
+  ),
+  "RemoteWorkflow.awaitResult": row(servedWorkflow, (h: any, see) =>
+    forEachNumber((n) =>
+      awaitedId(n).pipe(
+        Effect.flatMap(h.awaitResult),
+        Effect.flatMap((result) => see(Number(result)))
+      )
+    )
   ),
   "WeftWorkflow.layer": row({ ...workflow, usesGrace: true }, (h, see) =>
     Layer.launch(

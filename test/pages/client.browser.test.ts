@@ -1,5 +1,5 @@
 /**
- * Tests the browser client in Chromium: live queries, locks and leases, with up to two servers of one store over
+ * Tests the browser client in Chromium: live queries, locks, leases and workflows, with up to two servers of one store over
  * WebSockets.
  */
 import { execFileSync } from "node:child_process"
@@ -12,19 +12,24 @@ import { type Browser, chromium } from "playwright-core"
 import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest"
 import { Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { hangMillis } from "@weft/domain/test/timeouts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
+import * as ServerWorkflow from "../../packages/server/src/ServerWorkflow.ts"
 import * as StoreServer from "../../packages/server/src/StoreServer.ts"
 import { bundlePage } from "../../packages/server/test/browser/bundle.ts"
+import { Order, signals } from "../../packages/server/test/support/orderApi.ts"
+import { orderWorker } from "../../packages/server/test/support/orders.ts"
 import { game } from "../../packages/server/test/browser/server.ts"
 
 const token = "secret"
 
-/** Serves the game from a store until the test ends. */
-const serveGame = async (backend: Backend["Service"]) => {
-  const layer = StoreServer.layerWith(game, { port: 0, token: Redacted.make(token) })
+const options = { port: 0, token: Redacted.make(token) }
+
+/** Serves the game, or another API, from a store until the test ends. */
+const serveGame = async (backend: Backend["Service"], layer = StoreServer.layerWith(game, options)) => {
   const runtime = ManagedRuntime.make(Layer.provide(layer, Store.layer(Layer.succeed(Backend, backend))))
   onTestFinished(() => runtime.dispose())
   const address = await runtime.runPromise(Effect.map(SocketServer.SocketServer, ({ address }) => address))
@@ -36,10 +41,13 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
   let site: string
   const files = createServer()
   beforeAll(async () => {
-    const { code } = await bundlePage()
-    files.on("request", ({ url }, response) =>
-      url === "/page.js"
-        ? response.setHeader("content-type", "text/javascript").end(code)
+    const scripts: Record<string, { code: string }> = {
+      "/page.js": await bundlePage(),
+      "/orderPage.js": await bundlePage("orderPage.ts")
+    }
+    files.on("request", ({ url = "" }, response) =>
+      url in scripts
+        ? response.setHeader("content-type", "text/javascript").end(scripts[url]!.code)
         : response.setHeader("content-type", "text/html").end("<p></p>")
     )
     await once(files.listen(0, "127.0.0.1"), "listening")
@@ -53,12 +61,12 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
   })
 
   /** Opens the page. `run` evaluates a call of what `start` has returned. */
-  const open = async (urls: ReadonlyArray<string>, given = token) => {
+  const open = async (urls: ReadonlyArray<string>, given = token, script = "/page.js") => {
     const page = await browser.newPage()
     onTestFinished(() => page.close())
     page.setDefaultTimeout(hangMillis)
     await page.goto(site)
-    await page.evaluate(`import("/page.js").then(({ start }) => {
+    await page.evaluate(`import("${script}").then(({ start }) => {
       window.app = start(${JSON.stringify(urls)}, "${given}", (text) => (document.querySelector("p").textContent = text))
     })`)
     return {
@@ -117,5 +125,22 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "a clie
   it("fails with Denied if its token is wrong, and does not retry forever", async () => {
     const { url } = await serveGame(MemoryBackend.make())
     await (await open([url], "wrong")).shows("Denied")
+  })
+
+  it("starts, signals and interrupts a workflow, and keeps waiting for it at the next server", async () => {
+    const backend = MemoryBackend.make()
+    const server = StoreServer.layerWith({ order: ServerWorkflow.make(Order, { signals }) }, options)
+    const first = await serveGame(backend, Layer.provide(server, WeftWorkflow.layer()))
+    const second = await serveGame(backend, Layer.provide(Layer.merge(server, orderWorker), WeftWorkflow.layer()))
+    const page = await open([first.url, second.url], token, "/orderPage.js")
+    const paid = await page.run(`order("a")`)
+    await expect.poll(() => page.run(`stateOf("${paid}")`), { timeout: hangMillis }).toBe("suspended")
+    await first.stop()
+    await page.run(`decide("${paid}", "yes")`)
+    await page.shows("a: yes for 5")
+    await page.run(`decide("${await page.run(`order("b")`)}", "no")`)
+    await page.shows("b: refused at 7")
+    await page.run(`cancel("${await page.run(`order("c")`)}")`)
+    await page.shows("c: interrupted")
   })
 })

@@ -16,6 +16,7 @@ import { fieldsOf } from "../../packages/server/src/protocol/calls/payloads.ts"
 import { sessionsTag } from "../../packages/server/src/protocol/calls/sessionHeaders.ts"
 import { rawRpcs } from "../../packages/server/src/protocol/rawRpcs.ts"
 import { tokenOf } from "../../packages/server/test/client/simulation/Cluster.ts"
+import { engineOn } from "../../packages/server/test/support/orders.ts"
 import { forEver, onSite, type Site } from "../../packages/server/test/support/simulatedSite.ts"
 import { fill, makeWorld, shared } from "../hostile/world.ts"
 import { clientsOf, observe, payloadOf, violationsOf } from "./calls.ts"
@@ -75,7 +76,11 @@ const rawPayloads: Readonly<Record<string, unknown>> = {
 /** Longer than a round trip, in simulated time. */
 const maxWaitMillis = 20
 
-const setUp = Effect.fnUntraced(function* ({ locally, page, serve, service }: Site, role: Role, rawStore: boolean) {
+const setUp = Effect.fnUntraced(function* (
+  { locally, page, serve, service, store }: Site,
+  role: Role,
+  rawStore: boolean
+) {
   const { isEndUser, name } = role
   yield* locally(Effect.andThen(fill(known), known.topic.subscribe("a", { from: "start" })))
   if (!isEndUser) yield* locally(permissions.set(name, role.permissions))
@@ -85,7 +90,7 @@ const setUp = Effect.fnUntraced(function* ({ locally, page, serve, service }: Si
   })
   const tokens = ["neighbour", "reader", "writer"].map((user) => [user, Redacted.make(tokenOf(user))])
   const token = Redacted.make(tokenOf("administrator"))
-  yield* serve("one", { login, rawStore, token, users: Object.fromEntries(tokens) })
+  yield* serve("one", { login, rawStore, token, users: Object.fromEntries(tokens) }, engineOn(store))
   const { use } = yield* isEndUser ? page(name) : service(name)
   return yield* use(clientsOf(rpcs))
 })

@@ -72,6 +72,7 @@ const typed: Rows = {
   },
   query: { function: "call compare" },
   function: { function: "call callWithKey compare" },
+  workflow: { function: "start signal:go awaitResult get interrupt compare" },
   tree: { lock: "acquire upgrade", anyLock: "status", nothing: "downgrade release" },
   tools: {
     coordination: `lock take available lockMode modeStatus countDown resetLatch count awaitLatch arrive waiting lead

@@ -8,10 +8,17 @@ import { bundlePage } from "./bundle.ts"
 /** The limit holds for any bundler. */
 const maxGzippedBytes = 147_000
 
+const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
+
 it("a typical bundle has nothing of the engine or the server, and stays below 147 kB", async () => {
   const { code, modules } = await bundlePage()
-  const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
-  expect(modules.filter((id) => heavy.test(id))).toEqual([])
+  expect(modules.filter((id) => heavy.test(id) || /\/workflow\.ts$|\/workflow\/\w+\.js$/.test(id))).toEqual([])
+  expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
+})
+
+it("a page with a workflow has no engine either, and stays below the same limit", async () => {
+  const { code, modules } = await bundlePage("orderPage.ts")
+  expect(modules.filter((id) => heavy.test(id) || /\/work\/workflows\/|\/WorkflowEngine\./.test(id))).toEqual([])
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
 })
 

@@ -32,6 +32,8 @@ import * as Monitoring from "../../src/Monitoring.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerFunction from "../../src/ServerFunction.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
+import * as ServerWorkflow from "../../src/ServerWorkflow.ts"
+import { Order } from "../support/orderApi.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { runWeft } from "../support/runWeft.ts"
 
@@ -67,6 +69,8 @@ const constructors: Record<string, () => unknown> = {
   "StoreTupleSpace.make": () => StoreTupleSpace.make("a", wrong),
   "ServerFunction.make": () => ServerFunction.make("a", wrong),
   "ServerQuery.make": () => ServerQuery.make("a", wrong),
+  "ServerWorkflow.make": () => ServerWorkflow.make(Order, wrong),
+  "Api.workflow": () => Api.workflow(Order, wrong),
   "Api.jobs": () => Api.jobs("a", wrong),
   "Api.fn": () => Api.fn("a", wrong),
   "Tx.fn": () => Tx.fn("a", wrong),

@@ -115,7 +115,9 @@ const siteOf = Effect.fnUntraced(function* (sim: Sim, authenticate: Authenticate
     serve,
     storeOfUser,
     locally: Effect.provideContext(yield* Layer.build(Store.layer(backend))),
-    page: (user: string, options: PageOptions = {}) => openPage(world, network, api, user, options)
+    /** With `api`, the page is of another release. */
+    page: (user: string, { api: own = api, ...options }: PageOptions & { readonly api?: {} } = {}) =>
+      openPage(world, network, own, user, options)
   }
 })
 
