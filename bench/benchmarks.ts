@@ -94,6 +94,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/move.ts"))
   },
+  load: {
+    title: "`weft load` of a million rows, against setMany and beside COPY",
+    needs: [postgres],
+    isApplication: true,
+    load: () => workloadsOf(import("./file/load.ts"))
+  },
   "orders-simulated": {
     title: "orders in simulated time, with 1 to 16 processes",
     load: async () => (await import("./applications/simulated.ts")).orderWorkloads

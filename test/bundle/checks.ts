@@ -86,6 +86,7 @@ export const checkBundles = async (
       "@effect/platform-node",
       "@effect/sql-pg",
       "@redis/client",
+      "csv-parse",
       "koffi"
     ])
     const expected = await startServers(more !== undefined, stops)

@@ -58,7 +58,7 @@ it("the root package bundles every package, and links to it under its own name",
     ])
   )
   expect(rootManifest.bundleDependencies).toEqual(bundled)
-  expect(rootManifest.dependencies).toEqual(links)
+  expect(rootManifest.dependencies).toMatchObject(links)
   expect(rootManifest.acceptDependencies).toEqual(Object.fromEntries(Object.keys(links).map((name) => [name, "*"])))
   const { packages } = JSON.parse(fileAt("package-lock.json").text)
   for (const name of bundled) expect(packages[`dist/bundled/${name}`]).toEqual({})
@@ -66,7 +66,8 @@ it("the root package bundles every package, and links to it under its own name",
 
 it("the root package asks for what its bundled packages need, because they lose their own dependencies", () => {
   for (const { dependencies = {}, peerDependencies, peerDependenciesMeta } of manifests) {
-    expect(Object.keys(rootManifest.dependencies)).toEqual(expect.arrayContaining(Object.keys(dependencies)))
+    for (const [name, range] of Object.entries(dependencies))
+      expect(rootManifest.dependencies[name], name).toEqual(name.startsWith("@weft/") ? expect.any(String) : range)
     for (const [name, range] of Object.entries(peerDependencies)) {
       const isOptional = name in peerDependenciesMeta
       if (name.startsWith("@weft/") || (isOptional && range === "*")) continue

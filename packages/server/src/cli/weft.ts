@@ -18,6 +18,7 @@ import { tuple } from "./data/tuple.ts"
 import { inbox } from "./jobs/inbox.ts"
 import { job } from "./jobs/job.ts"
 import { workflow } from "./jobs/workflow.ts"
+import { load } from "./load/load.ts"
 import { onlyReads } from "./onlyReads.ts"
 import { escapingConsole } from "./output.ts"
 import { query } from "./query/query.ts"
@@ -46,6 +47,7 @@ export const weft = Command.make("weft").pipe(
         onlyReads(get),
         set,
         remove,
+        load,
         onlyReads(range),
         onlyReads(find),
         onlyReads(query),

@@ -102,7 +102,7 @@ const declaredKeys = (reader: LineReader, index: Keyed<unknown, unknown>, contex
  * Whether a stored field means what the index has for it. A transformation or a default is code, which may make two
  * keys one, or leave an entry out.
  */
-const isPlain = (shape: Shape, name: string): boolean =>
+export const isPlain = (shape: Shape, name: string): boolean =>
   !/"t":"coded"|"mayBeOmitted"/.test(JSON.stringify(fieldOf(shape, name)))
 
 const storedKeys = (

@@ -1,5 +1,5 @@
 /**
- * Loads the user's module for `weft serve --module`, and picks out the collections, locks, tuple spaces and functions
+ * Loads the user's module for `--module` of `weft serve` and `weft load`, and picks out the collections, locks, tuple spaces and functions
  * that the server offers, and the Layer with their services.
  */
 import * as path from "node:path"
@@ -11,9 +11,10 @@ import * as Layer from "effect/Layer"
 import * as Predicate from "effect/Predicate"
 import { Store } from "@weft/domain/Store"
 import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import { kinds } from "../../collections/kinds.ts"
 
-const invalid = (why: string, advice: string) => invalidInput(`${why}. The server was not started. ${advice}`)
+type Invalid = (why: string, advice: string) => StoreError
 
 /** Describes a collection, lock, tuple space or function. `undefined` for anything else. */
 export const memberOf = (handle: unknown) => kinds.map((kind) => kind.memberOf(handle)).find(Predicate.isNotUndefined)
@@ -31,7 +32,8 @@ export const isInServedStore = (handle: unknown): boolean => storeKeyOf(handle) 
 const servicesOf = (
   file: string,
   layer: Layer.Layer<never, unknown, Store>,
-  members: ReadonlyArray<readonly [string, unknown]>
+  members: ReadonlyArray<readonly [string, unknown]>,
+  invalid: Invalid
 ) =>
   Effect.gen(function* () {
     // Without `fresh`, a `Store.layer()` in the module would reuse the store that is open already, and the module's
@@ -64,7 +66,8 @@ const servicesOf = (
  * Returns the members that a module offers: those of its default export, or else its named exports. It leaves out
  * everything else, such as Schemas. `layer` has their services.
  */
-export const loadModule = Effect.fnUntraced(function* (file: string) {
+export const loadModule = Effect.fnUntraced(function* (file: string, outcome = "The server was not started") {
+  const invalid: Invalid = (why, advice) => invalidInput(`${why}. ${outcome}. ${advice}`)
   const exports: Readonly<Record<string, unknown>> = yield* Effect.tryPromise({
     try: () => import(pathToFileURL(path.resolve(file)).href),
     catch: (error) =>
@@ -86,5 +89,5 @@ export const loadModule = Effect.fnUntraced(function* (file: string) {
     )
   // The cast is a claim that `servicesOf` checks by building the Layer.
   const given = (Layer.isLayer(layer) ? layer : Layer.empty) as Layer.Layer<never, unknown, Store>
-  return { members: Object.fromEntries(members), layer: servicesOf(file, given, members) }
+  return { members: Object.fromEntries(members), layer: servicesOf(file, given, members, invalid) }
 })

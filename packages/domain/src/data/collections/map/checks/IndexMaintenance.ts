@@ -48,7 +48,7 @@ const maxReplacements = 2
  * transaction.
  */
 export class IndexMaintenance {
-  private readonly indexes: MapIndexes<any, any>
+  readonly indexes: MapIndexes<any, any>
 
   constructor(indexes: MapIndexes<any, any>) {
     this.indexes = indexes

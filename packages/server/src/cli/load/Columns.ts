@@ -1,0 +1,195 @@
+/**
+ * Decides which columns of a file make the key of an entry, and which fields the others fill. The names of a JSON
+ * object count as the columns of its line. Pure.
+ */
+import * as Result from "effect/Result"
+import type { Path } from "../../text/Refusal.ts"
+import { Cell, type Reader } from "../../text/TypedText.ts"
+import { quoted } from "./Problem.ts"
+
+/** What the map and the options say about columns. */
+export interface Wanted {
+  readonly value: Reader<unknown>
+  /** The columns of the key. Empty: those that `weft query` writes. */
+  readonly key: ReadonlyArray<string>
+  readonly ignore: ReadonlyArray<string>
+  /** The field for a column of another name. */
+  readonly rename: ReadonlyArray<readonly [column: string, field: string]>
+}
+
+/** Has the position of the column for each field, or the columns of a nested struct. */
+type Fields = Map<string, number | Fields>
+
+/** So `Is Active` and `is_active` both name the field `isActive`. */
+const folded = (name: string): string =>
+  name
+    .normalize("NFKC")
+    .toLowerCase()
+    .replaceAll(/[\s_-]/g, "")
+
+/** Finds a name that is spelled just so, or else the only one that is similar. */
+const indexIn = (names: ReadonlyArray<string>, name: string): number => {
+  if (names.includes(name)) return names.indexOf(name)
+  const similar = names.filter((each) => folded(each) === folded(name))
+  return similar.length === 1 ? names.indexOf(similar[0]!) : -1
+}
+
+const listOf = (names: ReadonlyArray<string>): string =>
+  names.slice(0, 20).map(quoted).join(", ") + (names.length > 20 ? ", …" : "")
+
+const isBlank = (input: unknown): boolean => input instanceof Cell && input.text === ""
+
+const nested = (path: ReadonlyArray<string>, input: unknown): unknown =>
+  path.reduceRight((inner, name) => ({ [name]: inner }), input)
+
+export class Columns {
+  readonly names: ReadonlyArray<string>
+  /** How many columns are known by their name. */
+  matches = 0
+  /** Why these are not the columns of the map. */
+  readonly lacks: string | undefined
+  /** Why they can't be used, although they have all that the map needs. */
+  conflict: string | undefined
+  /** The columns for which the map has no field. */
+  readonly leftOut: Array<string> = []
+  private readonly wanted: Wanted
+  private readonly key: ReadonlyArray<number>
+  private readonly fields: Fields = new Map()
+  /** The path of each column that is a part of the value, by its position. */
+  private readonly paths = new Map<number, ReadonlyArray<string>>()
+  /** The position of the column that has the whole value. */
+  private whole: number | undefined
+  private readonly valueFrom: (inputs: ReadonlyArray<unknown>) => unknown
+
+  constructor(names: ReadonlyArray<string>, wanted: Wanted) {
+    this.names = names
+    this.wanted = wanted
+    const known = wanted.value.fields.map(({ name }) => name)
+    const keyNames = wanted.key.length > 0 ? wanted.key : this.keyOfQuery(known)
+    this.key = keyNames.map((name) => indexIn(names, name))
+    this.matches += this.key.filter((at) => at !== -1).length
+    const lacksValue = this.assignValue(known)
+    const lacksKey =
+      keyNames.length === 0
+        ? "Nothing says which column is the key. Name it with --key"
+        : keyNames.flatMap((name, i) => (this.key[i] === -1 ? `There is no column ${quoted(name)} for the key` : []))[0]
+    this.lacks = (lacksKey ?? lacksValue)?.concat(`. The columns are ${listOf(names)}`)
+    this.valueFrom = this.whole === undefined ? this.objectOf(this.fields, []) : (inputs) => inputs[this.whole!]
+  }
+
+  /** `key`, or `key1`, `key2` and so on. A field of that name need not be the key. */
+  private keyOfQuery(known: ReadonlyArray<string>): ReadonlyArray<string> {
+    const has = (name: string) => indexIn(this.names, name) !== -1 && indexIn(known, name) === -1
+    const parts: Array<string> = []
+    while (has(`key${parts.length + 1}`)) parts.push(`key${parts.length + 1}`)
+    return has("key") ? ["key"] : parts
+  }
+
+  /** Returns what is missing. */
+  private assignValue(known: ReadonlyArray<string>): string | undefined {
+    const { ignore, rename, value } = this.wanted
+    const renamed = rename.map(([column]) => column)
+    const others: Array<readonly [number, string]> = []
+    for (const [at, column] of this.names.entries()) {
+      if (column === "" || indexIn(ignore, column) !== -1) continue
+      const name = rename[indexIn(renamed, column)]?.[1] ?? column
+      const [first, ...rest] = indexIn(known, name) === -1 ? name.split(".") : [name]
+      const field = known[indexIn(known, first!)]
+      if (field !== undefined) this.assign(at, [field, ...rest])
+      else if (!this.key.includes(at)) others.push([at, name])
+    }
+    this.matches += this.paths.size
+    const takesAnyName = known.length === 0 ? this.accepts([], {}) : this.accepts(["\0"], new Cell("1"))
+    const named = others.find(([, name]) => folded(name) === "value")
+    if (
+      this.paths.size === 0 &&
+      others.length === 1 &&
+      (named !== undefined || (known.length === 0 && !takesAnyName))
+    ) {
+      this.whole = others[0]![0]
+      this.paths.set(this.whole, [])
+      return undefined
+    }
+    if (known.length === 0 && !takesAnyName)
+      return "The values of the map have no fields, so it takes one column besides the key. Leave out others with --ignore"
+    for (const [at, name] of others) takesAnyName ? this.assign(at, [name]) : this.leftOut.push(this.names[at]!)
+    const absent = value.fields.filter(({ name }) => !this.fields.has(name))
+    if (absent.length > 0 && this.leftOut.length > 0)
+      this.conflict ??= `The map has no field ${listOf(this.leftOut)}, and no column has ${listOf(absent.map(({ name }) => name))}. Add --rename COLUMN=FIELD, or --ignore COLUMN`
+    const required = absent.filter(({ isRequired }) => isRequired).map(({ name }) => name)
+    if (required.length === 0) return undefined
+    return `There is no column for ${listOf(required)}${this.leftOut.length > 0 ? ". If it has another name, add --rename COLUMN=FIELD" : ""}`
+  }
+
+  private assign(at: number, path: ReadonlyArray<string>): void {
+    const twice = () => void (this.conflict ??= `Several columns have the field ${quoted(path.join("."))}`)
+    let fields = this.fields
+    for (const name of path.slice(0, -1)) {
+      const inner = fields.get(name) ?? new Map()
+      if (typeof inner === "number") return twice()
+      fields.set(name, inner)
+      fields = inner
+    }
+    if (fields.has(path.at(-1)!)) return twice()
+    fields.set(path.at(-1)!, at)
+    this.paths.set(at, path)
+  }
+
+  private jsonAt(path: ReadonlyArray<string>, input: unknown) {
+    return this.wanted.value.toJson(nested(path, input))
+  }
+
+  private accepts(path: ReadonlyArray<string>, input: unknown): boolean {
+    return Result.isSuccess(this.jsonAt(path, input))
+  }
+
+  /** A nested struct whose cells are all empty is absent, if it may be. */
+  private objectOf(fields: Fields, path: ReadonlyArray<string>): (inputs: ReadonlyArray<unknown>) => unknown {
+    const parts = Array.from(fields, ([name, at]) => ({
+      name,
+      from: typeof at === "number" ? (inputs: ReadonlyArray<unknown>) => inputs[at] : this.objectOf(at, [...path, name])
+    }))
+    // Copying is fast, and a field named `__proto__` stays a field.
+    const template: Readonly<Record<string, unknown>> = Object.fromEntries(parts.map(({ name }) => [name, null]))
+    const mayBeAbsent = path.length > 0 && this.accepts(path, new Cell(""))
+    return (inputs) => {
+      const object = { ...template }
+      for (const { from, name } of parts) object[name] = from(inputs)
+      return mayBeAbsent && Object.values(object).every(isBlank) ? new Cell("") : object
+    }
+  }
+
+  /** `inputs` has one input of `TypedText` for each column. */
+  keyOf(inputs: ReadonlyArray<unknown>): unknown {
+    const partAt = (at: number) => (Number.isSafeInteger(inputs[at]) ? new Cell(String(inputs[at])) : inputs[at])
+    return this.key.length === 1 ? partAt(this.key[0]!) : this.key.map(partAt)
+  }
+
+  valueOf(inputs: ReadonlyArray<unknown>): unknown {
+    return this.valueFrom(inputs)
+  }
+
+  hasBlankKey(inputs: ReadonlyArray<unknown>): boolean {
+    return this.key.every((at) => isBlank(inputs[at]))
+  }
+
+  /** Whether the column can have an empty string, but an empty cell means something else. */
+  hasEmptyString(at: number): boolean {
+    const path = this.paths.get(at)
+    if (path === undefined || !this.accepts(path, "")) return false
+    return JSON.stringify(this.jsonAt(path, "")) !== JSON.stringify(this.jsonAt(path, new Cell("")))
+  }
+
+  /** Names the column with a part of the key. Without a path, names all its columns. */
+  ofKey([part]: Path = []): string {
+    const columns = this.key.length > 1 && typeof part === "number" ? this.key.slice(part, part + 1) : this.key
+    return (columns.length === 0 ? this.key : columns).map((at) => this.names[at]).join(", ")
+  }
+
+  /** Returns the column with a part of the value, and the path within its cell. */
+  ofValue(path: Path): { readonly column?: string; readonly rest: Path } {
+    for (const [at, own] of this.paths)
+      if (own.every((name, i) => name === path[i])) return { column: this.names[at]!, rest: path.slice(own.length) }
+    return { rest: path }
+  }
+}

@@ -1,0 +1,19 @@
+/** What is wrong with a line of a file. */
+import * as Data from "effect/Data"
+import { truncate } from "../output.ts"
+
+export interface Problem {
+  /** The physical line on which its row begins, from 1. */
+  readonly line: number
+  readonly column?: string | undefined
+  readonly cause: string
+}
+
+/** A problem after which the rest of the file can't be read. */
+export class Unreadable extends Data.TaggedError("Unreadable")<{ readonly problem: Problem }> {}
+
+export const describe = ({ cause, column, line }: Problem): string =>
+  `Line ${line}${column === undefined ? "" : `, column ${column}`}: ${cause}.`
+
+/** Quotes a name from the file, which may have any length. */
+export const quoted = (name: string): string => JSON.stringify(truncate(name, 60))
