@@ -33,6 +33,14 @@ describeUnless(withoutHistory(), "clients and servers of two releases", () => {
     await client.call("finish", typed, "subscriber", ["first"])
   })
 
+  it("a worker of the latest release runs the workflow that a new client starts, signals and awaits", async (test) => {
+    const { prefix, start } = siteOf(test)
+    const [client, store] = [start(current), direct(`${prefix}main`)]
+    await client.call("write", store, "remote workflows", "first")
+    const awaited = client.call("inspect", store, "remote workflows", "first")
+    await Promise.all([awaited, start(latest).call("finish", store, "remote workflows", ["first"])])
+  })
+
   for (const release of [oldest, latest]) {
     it(`a server of ${release.name} refuses a new client when it connects, or serves it fully`, async (test) => {
       const { prefix, start } = siteOf(test)

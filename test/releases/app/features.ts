@@ -8,7 +8,7 @@ import { items, messages, messagesOneByOne, tuples } from "./deliveries.ts"
 import { type Feature, has } from "./Feature.ts"
 import { checkpoints, crowd, flows, jobs, results, schedules } from "./jobs.ts"
 import { locks } from "./locks.ts"
-import { workflows } from "./workflows.ts"
+import { remoteWorkflows, workflows } from "./workflows.ts"
 
 const exported = { data, items, messages, jobs, results, checkpoints, flows, schedules, crowd }
 const typed = { ...exported, functions, tuples, locks }
@@ -19,6 +19,7 @@ const selections = {
   "of a user": { ...typed, workflows, denial },
   "of a typed client": typed,
   "of an export": exported,
+  "remote workflows": { remoteWorkflows },
   subscriber: { messagesOneByOne },
   crowd: { crowd }
 }

@@ -1,10 +1,13 @@
 /** A workflow with two steps, and a signal and a sleep between them. */
 import { Effect, Layer, Option, Schema } from "effect"
+import { SocketServer } from "effect/socket"
 import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import { Client, Collections } from "@weft/server"
+import * as StoreServer from "@weft/server/StoreServer"
 import { until } from "../../../packages/domain/test/support/until.ts"
 import { Task } from "./api.ts"
-import { type Feature, handle, has, taskOf } from "./Feature.ts"
+import { type Feature, generousMillis, handle, has, taskOf } from "./Feature.ts"
 import { Sample, sampleOf } from "./samples.ts"
 
 const Order = Workflow.make("Order", {
@@ -61,4 +64,36 @@ export const workflows: Feature = {
       for (const batch of batches)
         for (const state of states) yield* has(Order.execute(taskOf(batch, state)), Array(3).fill(sampleOf(batch)))
     }).pipe(Effect.provide(engine))
+}
+
+/** Starts a server and its typed client. The releases up to 5880a7823 lack `ServerWorkflow`. */
+const remoteOrder = Effect.gen(function* () {
+  const ServerWorkflow = yield* Effect.promise(() => import("@weft/server/ServerWorkflow"))
+  const api = { order: ServerWorkflow.make(Order, { signals: { paid: Paid } }) }
+  const server = StoreServer.layerWith(api, { port: 0, handshakeTimeout: generousMillis, maxQueueTime: generousMillis })
+  const { address } = yield* Effect.provide(
+    SocketServer.SocketServer,
+    yield* Layer.build(Layer.provide(server, engine))
+  )
+  const client = yield* Layer.build(Client.layer(api, `weft://${address}`, { timeout: generousMillis }))
+  return { order: Collections.remote(api).order, use: Effect.provideContext(client) }
+})
+
+/** Only `write` and `inspect` need the typed client, so any release can do the work between them. */
+export const remoteWorkflows: Feature = {
+  tasks: ["remote reserve", "remote ship"],
+  write: Effect.fnUntraced(function* (batch) {
+    const [{ order, use }, task] = [yield* remoteOrder, taskOf(batch, "remote")]
+    yield* use(Effect.flatMap(order.start(task), (id) => order.signal(id, "paid", task.sample)))
+  }),
+  inspect: Effect.fnUntraced(function* (batch) {
+    const [{ order, use }, id] = [yield* remoteOrder, yield* Order.executionId(taskOf(batch, "remote"))]
+    yield* has(use(order.awaitResult(id)), Array(3).fill(sampleOf(batch)))
+  }),
+  work: () => Layer.launch(worker()),
+  check: (batches) =>
+    Effect.provide(
+      Effect.forEach(batches, (batch) => Order.execute(taskOf(batch, "remote"))),
+      engine
+    )
 }
