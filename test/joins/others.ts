@@ -11,8 +11,8 @@ export const others: Record<string, string> = {
   "It changes no data, and reads what is committed. The guide lists it.": `
     DJobs.toSql DMap.storedIndexes StoreStatics.outcome View.current`,
   "It needs a workflow engine. See manage.test.ts, patches.test.ts and renames.test.ts of the workflows.": `
-    WeftWorkflow.added WeftWorkflow.get WeftWorkflow.list WeftWorkflow.patched WeftWorkflow.remove WeftWorkflow.removed
-    WeftWorkflow.resume`,
+    WeftWorkflow.added WeftWorkflow.get WeftWorkflow.interruptAll WeftWorkflow.list WeftWorkflow.patched
+    WeftWorkflow.remove WeftWorkflow.removed WeftWorkflow.resume`,
   "The user implements it, or only Weft calls it.": `
     Owner.awaitChanges
     Connections.ask Connections.discover Endpoint.answer ExternalTransactions.awaitOpen ExternalTransactions.isInUse

@@ -101,7 +101,7 @@ const dashboard: Rows = {
   Admin: {
     nothing: "status stats collections locks clients",
     read: "jobs job schedules executions execution searchEntries rows entry subscriptions",
-    write: "changeJobs changeJob changeQueue changeExecution resumeFailed change retryDelayed edit",
+    write: "changeJobs changeJob changeQueue changeExecution resumeFailed interruptKey change retryDelayed edit",
     administrator: "hotKeys endSession history overview"
   }
 }

@@ -5,12 +5,13 @@ import { HttpServer } from "effect/http/HttpServer"
 import { chromium } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
 import { Backend } from "@weft/domain/Backend"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { hangMillis } from "@weft/domain/test/timeouts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
 import { served } from "../../packages/server/test/admin/servedDashboard.ts"
-import { openShop } from "../../packages/server/test/admin/shop.ts"
+import { openShop, Order } from "../../packages/server/test/admin/shop.ts"
 
 const orders = {
   declined: "failed",
@@ -85,6 +86,16 @@ const onCall = async (url: string, fixBank: () => void) => {
   await press("Yes")
   await hasEvent(/step release/)
   await panel.getByText("interrupted", { exact: true }).waitFor()
+  await leave()
+
+  await tab.getByLabel("Idempotency key or id").fill("ada")
+  await press("List by open key")
+  await see("key ada")
+  await follow(/large-second/)
+  await panel.getByRole("link", { name: "ada" }).click()
+  await press("Interrupt all of this key")
+  await press("Yes")
+  await see("No open execution has the key “ada”.")
   expect(errors).toEqual([])
 }
 
@@ -94,7 +105,10 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the da
       Effect.scoped(
         Effect.gen(function* () {
           const backend = Layer.succeed(Backend, MemoryBackend.make())
-          const { bank, steps } = yield* openShop(backend, orders)
+          const { bank, call, steps } = yield* openShop(backend, orders)
+          const OneByOne = WeftWorkflow.withScheduling(Order, () => ({ open: { key: "ada" } }))
+          for (const order of ["large-first", "large-second"])
+            yield* call(OneByOne.execute({ order }, { discard: true }))
           const page = yield* Layer.build(served({ token: Redacted.make("on call") }, backend))
           const { address } = Context.get(page, HttpServer)
           const url = `http://127.0.0.1:${"port" in address ? address.port : 0}/`

@@ -29,8 +29,10 @@ export const StateBadge = ({ execution: { outcome, state } }: { readonly executi
   <Badge tone={tones[outcome ?? state]}>{inWords(outcome ?? state)}</Badge>
 )
 
-export const waitsOf = ({ waitsFor = [] }: Execution): string =>
-  waitsFor.map(({ kind, name }) => (kind === "data" ? `data for ${name}` : `${kind} ${name}`)).join(", ")
+export const waitsOf = ({ key, waitsFor = [], waitsForKey }: Execution): string =>
+  waitsForKey
+    ? `key ${key}`
+    : waitsFor.map(({ kind, name }) => (kind === "data" ? `data for ${name}` : `${kind} ${name}`)).join(", ")
 
 /** Parents and children have the same engine, so the names of their queues differ only in the tag. */
 const linkTo = ({ queue, tag }: Workflow, to: NonNullable<ExecutionEvent["child"]>) =>
@@ -182,7 +184,7 @@ const Timeline = ({ execution, workflow }: { readonly execution: ExecutionDetail
 }
 
 const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail; readonly workflow: Workflow }) => {
-  const { failure, isInterrupting, outcome, parents, state } = execution
+  const { failure, isInterrupting, key, outcome, parents, state } = execution
   const [cause, ...rest] = failure?.split("\n") ?? []
   return (
     <>
@@ -205,6 +207,8 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
           ),
           "Waiting for": waitsOf(execution) || undefined,
           [state === "ended" ? "Never undone" : "A failure undoes"]: execution.owed.join(", ") || undefined,
+          "Open key":
+            key === undefined ? undefined : <a href={link("workflows", { queue: workflow.queue.name, key })}>{key}</a>,
           Worker: execution.worker,
           Id: <code>{execution.id}</code>,
           Started: moment(execution.startedMillis),

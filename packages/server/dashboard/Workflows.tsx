@@ -90,7 +90,7 @@ const Buttons = ({ workflow: { counts, queue: controls } }: { readonly workflow:
   )
 }
 
-const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
+const columnsOf = (state: ExecutionState | "any"): ReadonlyArray<Column<Execution>> => {
   const when = (title: string, field: `${"started" | "next" | "ended"}Millis`, more = ""): Column<Execution> => ({
     title,
     class: `number ${more}`,
@@ -101,7 +101,12 @@ const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
     class: "wide",
     cell: (row) => <span class="bad">{row.failure?.split("\n")[0]}</span>
   }
-  const more: Record<ExecutionState, ReadonlyArray<Column<Execution>>> = {
+  const more: Record<typeof state, ReadonlyArray<Column<Execution>>> = {
+    any: [
+      { title: "state", cell: (row) => <StateBadge execution={row} /> },
+      { title: "waiting for", class: "wide", cell: waitsOf },
+      when("started", "startedMillis", "extra")
+    ],
     ready: [when("started", "startedMillis")],
     running: [when("started", "startedMillis")],
     suspended: [{ title: "waiting for", class: "wide", cell: waitsOf }, when("started", "startedMillis", "extra")],
@@ -118,9 +123,8 @@ const columnsOf = (state: ExecutionState): ReadonlyArray<Column<Execution>> => {
 }
 
 const Executions = ({ here, queue, state }: { queue: string; state: ExecutionState; here: Params }) => {
-  const result = useValues({ queue, state, cursor: here.cursor }, (admin, question) =>
-    admin["Admin.executions"](question)
-  )
+  const { cursor, key } = here
+  const result = useValues({ queue, state, key, cursor }, (admin, question) => admin["Admin.executions"](question))
   const at = (params: Params) => link("workflows", { ...here, ...params })
   return (
     <Values result={result}>
@@ -128,10 +132,16 @@ const Executions = ({ here, queue, state }: { queue: string; state: ExecutionSta
         <>
           <Table
             rows={rows}
-            columns={columnsOf(state)}
+            columns={columnsOf(key === undefined ? state : "any")}
             keyOf={({ id }) => id}
             linkOf={({ id }) => at({ execution: id })}
-            empty={state === "ended" ? "No execution has ended, or they have expired." : `No execution is ${state}.`}
+            empty={
+              key !== undefined
+                ? `No open execution has the key “${key}”.`
+                : state === "ended"
+                  ? "No execution has ended, or they have expired."
+                  : `No execution is ${state}.`
+            }
           />
           <Pages first={here.cursor && at({ cursor: undefined })} next={next && at({ cursor: next })} />
         </>
@@ -146,12 +156,28 @@ const Search = ({ here }: { readonly here: Params }) => (
     role="search"
     onSubmit={(event) => {
       event.preventDefault()
-      go(link("workflows", { ...here, execution: event.currentTarget.querySelector("input")!.value.trim() }))
+      const text = event.currentTarget.querySelector("input")!.value.trim()
+      const isOfKey = event.submitter?.getAttribute("name") === "key"
+      go(link("workflows", isOfKey ? { ...here, key: text, cursor: undefined } : { ...here, execution: text }))
     }}
   >
     <input type="search" required aria-label="Idempotency key or id" placeholder="Idempotency key or id" />
     <button type="submit">Find</button>
+    <button type="submit" name="key">
+      List by open key
+    </button>
   </form>
+)
+
+const InterruptKey = ({ openKey: key, queue }: { readonly openKey: string; readonly queue: string }) => (
+  <Action
+    class="danger"
+    confirm={`Undo and end all executions with the key “${key}”?`}
+    run={(admin) => admin["Admin.interruptKey"]({ queue, key })}
+    done={(n) => `Interrupted ${some(n, "execution")}.`}
+  >
+    Interrupt all of this key
+  </Action>
 )
 
 const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readonly params: Params }) => {
@@ -165,13 +191,19 @@ const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readon
   const tabs = ExecutionState.literals.map((each) => ({
     title: each,
     to: link("workflows", { queue: queue.name, state: each }),
-    isCurrent: each === state,
+    isCurrent: each === state && params.key === undefined,
     count: each === "ended" ? (errors.count > 0 ? some(errors.count, "recent error") : undefined) : count(counts[each]),
     tone: each !== "ended" && needsAttention(each) && counts[each] > 0 ? ("bad" as const) : undefined
   }))
   return (
     <>
-      <Heading title={name} note={<Controls queue={queue} />}>
+      <Heading
+        title={params.key === undefined ? name : `${name}: key “${params.key}”`}
+        note={<Controls queue={queue} />}
+      >
+        {queue.mayWrite && params.key !== undefined && (
+          <InterruptKey key={params.key} openKey={params.key} queue={queue.name} />
+        )}
         {queue.mayWrite && <Buttons workflow={workflow} />}
       </Heading>
       <Card>

@@ -388,7 +388,7 @@ describe("the survey", () => {
   })
 
   test("refuses the collections of workflows despite `at`, but not a map with a similar name", function* (servers) {
-    const parts = ["ended", "inbox", "journal", "overdue", "results", "waits", "watchers"].map(
+    const parts = ["ended", "inbox", "journal", "open", "overdue", "results", "waits", "watchers"].map(
       (part) => `flows/${part}`
     )
     const names = [...parts, "diary/journal"]

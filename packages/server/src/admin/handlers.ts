@@ -112,8 +112,10 @@ const workflowOf = Effect.fnUntraced(function* ({ asServer }: Shared, { name }: 
 type Payload<Tag extends string> = Rpc.Payload<Rpc.ExtractTag<RpcGroup.Rpcs<typeof AdminRpcs>, Tag>>
 
 const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "write") => Read<Workflows.Found>) => ({
-  "Admin.executions": ({ cursor, queue, reveal, state }: Payload<"Admin.executions">) =>
-    Effect.flatMap(open(queue), (found) => pageOf(found, state, cursor)).pipe(revealIf(reveal)),
+  "Admin.executions": ({ cursor, key, queue, reveal, state }: Payload<"Admin.executions">) =>
+    Effect.flatMap(open(queue), (found) => pageOf(found, key === undefined ? { state } : { key }, cursor)).pipe(
+      revealIf(reveal)
+    ),
   "Admin.execution": ({ id, queue, reveal }: Payload<"Admin.execution">) =>
     Effect.flatMap(Effect.all([open(queue), asServer(processNames)]), ([found, nameOf]) =>
       Effect.map(executionDetail(found, id, nameOf), shortened)
@@ -121,7 +123,11 @@ const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "
   "Admin.changeExecution": ({ action, id, queue, ...request }: Payload<"Admin.changeExecution">) =>
     Effect.flatMap(open(queue, "write"), (found) => changeExecution(found, id, action, request)),
   "Admin.resumeFailed": ({ queue }: Payload<"Admin.resumeFailed">) =>
-    Effect.flatMap(open(queue, "write"), (found) => Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed))
+    Effect.flatMap(open(queue, "write"), (found) =>
+      Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed)
+    ),
+  "Admin.interruptKey": ({ key, queue }: Payload<"Admin.interruptKey">) =>
+    Effect.flatMap(open(queue, "write"), (found) => Effect.map(Workflows.interruptKey(found, key), (ids) => ids.length))
 })
 
 /**

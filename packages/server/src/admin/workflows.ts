@@ -16,21 +16,24 @@ import type { NameOf } from "./processes.ts"
 import { showStored } from "./secrets.ts"
 import type { Read } from "./Viewer.ts"
 
-/** Returns a page of the executions in a state. */
+/** The executions in a state, or those of an open key that have not ended. */
+export type Selection = { readonly state: Responses.ExecutionState } | { readonly key: string }
+
+/** Returns a page of executions. */
 export const executionsIn = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
-  state: Responses.ExecutionState,
+  selection: Selection,
   cursor: string | undefined,
   limit: number
 ): Effect.fn.Return<Responses.Executions, StoreError, Store> {
   const show = yield* showStored
   const shown = (row: Responses.Execution) => ({ ...row, payload: show(row.payload) })
-  if (state === "ended") {
-    const { next, rows } = yield* Workflows.ended(workflow, { cursor, limit })
-    return { rows: rows.map(shown), next }
-  }
+  const shownPage = ({ next, rows }: Responses.Executions) => ({ rows: rows.map(shown), next })
+  if ("key" in selection) return shownPage(yield* Workflows.ofKey(workflow, selection.key, { cursor, limit }))
+  const { state } = selection
+  if (state === "ended") return shownPage(yield* Workflows.ended(workflow, { cursor, limit }))
   const { last, rows } = yield* Workflows.unended(workflow, state, { after: yield* jobAt(cursor), limit })
-  return { rows: rows.map(shown), next: last && cursorOf(last) }
+  return shownPage({ rows, next: last && cursorOf(last) })
 })
 
 /** Returns the id that Effect gives to the execution with this idempotency key. */
@@ -98,8 +101,8 @@ const truncateIfPresent = (json: Responses.Execution["payload"]) =>
   json === undefined ? undefined : truncateJson(json)
 
 /** Returns a page of executions for the dashboard, with long payloads truncated. */
-export const pageOf = (workflow: Workflows.Found, state: Responses.ExecutionState, cursor: string | undefined) =>
-  Effect.map(executionsIn(workflow, state, cursor, pageRows), ({ next, rows }) => ({
+export const pageOf = (workflow: Workflows.Found, selection: Selection, cursor: string | undefined) =>
+  Effect.map(executionsIn(workflow, selection, cursor, pageRows), ({ next, rows }) => ({
     rows: rows.map((row) => ({ ...row, payload: truncateIfPresent(row.payload), failure: causeFirst(row.failure) })),
     next
   }))

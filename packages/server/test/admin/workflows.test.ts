@@ -10,6 +10,7 @@ import * as FileBackend from "@weft/backends/FileBackend"
 import { Backend } from "@weft/domain/Backend"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { executions } from "@weft/domain/test/workflows/support"
 import { permissions } from "../../src/auth/Permissions.ts"
 import { jobGauges } from "../../src/admin/jobGauges.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -324,6 +325,72 @@ it("the dashboard pages through the executions that wait for their group", () =>
       expect([...first.rows, ...second.rows].map(({ payload }) => payload)).toEqual(
         Array.from({ length: 59 }, (_, i) => ({ order: `slow-${i + 1}` }))
       )
+    })
+  ))
+
+const OneByOne = WeftWorkflow.withScheduling(Order, () => ({ open: { key: "ada" } }))
+const startForAda = (...orders: Array<string>) =>
+  Effect.forEach(orders, (order) => OneByOne.execute({ order }, { discard: true }))
+
+it("the command line shows a blocked key, also after a restore, and lists and interrupts by key", () =>
+  run(
+    Effect.gen(function* () {
+      const [old, { backend, json, text }] = [yield* onFile, yield* onFile]
+      const { call } = yield* openShop(old.backend, {})
+      const ids = yield* call(startForAda("declined", "small", "large"))
+      yield* call(reaches("declined", "failed"))
+      yield* Effect.andThen(old.text(`backup ${old.file}.bak`), text(`restore ${old.file}.bak`))
+      const { printed } = yield* text("problems")
+      expect(printed).toContain('1 blocked key, such as "ada"')
+      expect(printed).toContain(`execution ${ids[0]} has failed`)
+      const waits = { state: "suspended", key: "ada", waitsForKey: true }
+      expect(yield* json("workflow list Order --key ada")).toMatchObject([
+        0,
+        { state: "failed", key: "ada" },
+        { ...waits, payload: { order: "small" } },
+        { ...waits, payload: { order: "large" } }
+      ])
+      expect(yield* json("workflow list Order --key ada --state suspended --limit 1")).toMatchObject([
+        0,
+        { id: ids[1] }
+      ])
+      expect((yield* text("workflow show Order small")).printed).toContain("waitsFor  key ada")
+      const wrong = [
+        "list --key ada",
+        "interrupt Order",
+        "interrupt Order small --key ada",
+        "interrupt Order --key bob"
+      ]
+      expect(yield* Effect.forEach(wrong, (line) => json(`workflow ${line}`))).toEqual([[1], [1], [1], [2]])
+      expect(yield* old.json("workflow interrupt Order --key ada")).toEqual([0, ...ids])
+      expect(yield* json("workflow interrupt Order --key ada --force")).toEqual([
+        0,
+        ...ids.map((id, i) => ({ id, owed: i === 0 ? ['the step "reserve"'] : [] }))
+      ])
+      const shop = yield* openShop(backend, { "small-2": "ended" })
+      expect(yield* json("workflow list Order --key ada")).toEqual([0])
+      expect(yield* json("workflow list Order --key ada --state ended")).toHaveLength(1 + 3)
+      expect(yield* shop.steps("small")).toEqual([])
+    })
+  ))
+
+it("a key whose execution has lost its job is blocked, and the dashboard pages through it and interrupts it", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = inMemory()
+      const { call } = yield* openShop(backend, {})
+      const [id] = yield* call(startForAda(...Array.from({ length: 52 }, (_, i) => `large-${i}`)))
+      yield* call(reaches("large-0", "suspended"))
+      yield* call(executions.queue("Order").remove(id!))
+      const admin = yield* Effect.provideContext(loggedIn("root"), yield* Layer.build(served({ token }, backend)))
+      expect((yield* admin["Admin.status"]()).problems).toMatchObject([
+        { level: "error", message: expect.stringContaining("1 blocked key") }
+      ])
+      const first = yield* admin["Admin.executions"]({ queue, state: "ready", key: "ada" })
+      const second = yield* admin["Admin.executions"]({ queue, state: "ready", key: "ada", cursor: first.next })
+      expect([first.rows[0]!.id, first.rows.length, second.rows.length]).toEqual([id, 50, 2])
+      expect(yield* admin["Admin.interruptKey"]({ queue, key: "ada" })).toBe(52)
+      yield* call(reaches("large-0", "ended"))
     })
   ))
 

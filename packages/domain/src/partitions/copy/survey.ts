@@ -97,7 +97,7 @@ const collectionsOf = (store: StoreShape) =>
  * that only its handler understands, and often spans several collections. So no function of the caller may place it.
  */
 const describeWorkInProgress = ({ kind, name }: Stored, queues: ReadonlyArray<string>): string | undefined => {
-  const [, executions] = /^(.*)\/(?:journal|inbox|overdue|results|ended|watchers|waits|runs\/.*)$/.exec(name) ?? []
+  const [, executions] = /^(.*)\/(?:journal|inbox|overdue|results|ended|open|watchers|waits|runs\/.*)$/.exec(name) ?? []
   if (executions !== undefined && queues.some((queue) => queue.startsWith(`${executions}/runs/`))) return "workflows"
   return kind === "DJobs" ? "jobs, ended or not, or the controls of their queue" : undefined
 }

@@ -65,13 +65,14 @@ import { Executions, now, sleepOf } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { labellingItems } from "./stored/itemMembers.ts"
 import { takenItems } from "./stored/items.ts"
+import { repairLines } from "./stored/openLimits.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
 import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
 import * as Scheduling from "./stored/scheduling.ts"
 import { ifOwnEngineOrDie } from "./tenantGuard.ts"
 
-export { type Execution, get, list, remove, resume } from "./manage.ts"
+export { type Execution, get, interruptAll, list, remove, resume } from "./manage.ts"
 export type { Transactor } from "./operations/insideTransaction.ts"
 export { Transact } from "./operations/steps.ts"
 export { withScheduling } from "./stored/scheduling.ts"
@@ -370,6 +371,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
       const queue = executions.queue(workflow._tag)
       const sharing: SharingOptions = { concurrency, grace, fairPriority, prefetch: 0 }
       yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
+      yield* Effect.forkScoped(forever(repairLines(executions, workflow._tag)))
     },
     Effect.provideService(Store, store)
   )

@@ -2,11 +2,12 @@
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import type { StoreError } from "../../backend/StoreError.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { innermostOf } from "../../stm/reports/faults.ts"
 import * as Tx from "../../stm/Tx.ts"
 import { backoffsOf } from "./stored/backoffs.ts"
-import { choiceOf, type Ref, splitLabel, unnamedFinalizers } from "./stored/entries.ts"
+import { choiceOf, type Entry, type Ref, splitLabel, unnamedFinalizers, withPayload } from "./stored/entries.ts"
 import {
   Executions,
   inCommitOrder,
@@ -15,12 +16,15 @@ import {
   sleepOf,
   suspendedOn,
   type Suspension,
-  together
+  together,
+  waitsForKey
 } from "./stored/Executions.ts"
 import { Journal } from "./stored/Journal.ts"
+import { interruptLine } from "./stored/openLimits.ts"
 import { unknownStep } from "./stored/progress.ts"
 import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
+import { checkedKey } from "./stored/scheduling.ts"
 import { awaited, describe, maxWaitsFor, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
 import { listLengthsOf } from "../jobs/inbox/countJobs.ts"
 
@@ -67,7 +71,9 @@ export const among = (names: ReadonlyArray<string>): ReadonlyArray<Found> =>
 export const mapsOf = (workflows: ReadonlyArray<Found>): ReadonlySet<string> =>
   new Set(
     workflows.flatMap(({ executions }) =>
-      ["journal", "inbox", "overdue", "results", "ended", "watchers", "waits"].map((map) => `${executions.name}/${map}`)
+      ["journal", "inbox", "overdue", "results", "ended", "open", "watchers", "waits"].map(
+        (map) => `${executions.name}/${map}`
+      )
     )
   )
 
@@ -186,7 +192,7 @@ export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) 
 })
 
 const waitsOf = (job: Job | undefined, nowMillis: number): ReadonlyArray<string> =>
-  suspendedOn(job) ?? sleepOf(job, nowMillis)?.waitsFor ?? []
+  waitsForKey(job) ? [] : (suspendedOn(job) ?? sleepOf(job, nowMillis)?.waitsFor ?? [])
 
 const shownWaitsOf = (job: Job | undefined, nowMillis: number) =>
   waitsOf(job, nowMillis).slice(0, maxWaitsFor).map(awaited)
@@ -213,6 +219,7 @@ const rowOfJob = (id: string, job: Job | undefined, nowMillis: number) => ({
   id,
   state: job === undefined ? "failed" : stateOf(job, nowMillis),
   waitsFor: shownWaitsOf(job, nowMillis),
+  ...(waitsForKey(job) && { waitsForKey: true }),
   failure: whyFailed(job),
   // 8.64e15 is the latest time that a `Date` can have. A job that is due even later only waits for a signal.
   nextMillis:
@@ -221,13 +228,16 @@ const rowOfJob = (id: string, job: Job | undefined, nowMillis: number) => ({
       : sleepOf(job, nowMillis)?.untilMillis
 })
 
-/** Adds the payload and the time of its start to each execution. */
+const fieldsOfStart = (start: Entry | undefined) => ({
+  payload: start && withPayload(start).value,
+  startedMillis: start?.at,
+  ...(start?.scheduling?.open && { key: start.scheduling.open.key })
+})
+
+/** Adds the payload, the open key and the time of its start to each execution. */
 const withStarts = <A extends { readonly id: string }>({ executions, tag }: Found, rows: ReadonlyArray<A>) =>
   Effect.map(executions.journal.getMany(rows.map(({ id }) => [tag, id, "start", ""] as const)), (starts) =>
-    rows.map((row, i) => {
-      const start = Option.getOrUndefined(starts[i]!)
-      return { ...row, payload: start?.value, startedMillis: start?.at }
-    })
+    rows.map((row, i) => ({ ...row, ...fieldsOfStart(Option.getOrUndefined(starts[i]!)) }))
   )
 
 /** Returns a page of the executions that have not ended, and the job after which the next page begins. */
@@ -292,7 +302,7 @@ export const rowOf = Effect.fnUntraced(function* ({ executions, tag }: Found, id
   const ref: Ref = [tag, id]
   const [{ job, result }, start] = yield* Effect.all([executions.find(ref), executions.entry(ref, "start")], together)
   if (start === undefined && result === undefined) return undefined
-  const ofStart = { payload: start?.value, startedMillis: start?.at }
+  const ofStart = fieldsOfStart(start)
   if (result !== undefined)
     return { id, state: "ended" as const, outcome: resultOf(result.value).outcome, endedMillis: result.at, ...ofStart }
   const nowMillis = yield* now
@@ -303,6 +313,62 @@ export const rowOf = Effect.fnUntraced(function* ({ executions, tag }: Found, id
   )
   return { ...row, waitsFor: [...finishing, ...row.waitsFor], ...(backoffs.length > 0 && { backoffs }), ...ofStart }
 }, Tx.transact)
+
+const lineOf = ({ tag }: Found, key: string) =>
+  // The cast is right, because `checkedKey` throws nothing else.
+  Effect.try({ try: () => [tag, checkedKey(key)] as const, catch: (error) => error as StoreError })
+
+/** Returns a page of the executions of an open key that have not ended, in the order of their starts. */
+export const ofKey = Effect.fnUntraced(function* (
+  found: Found,
+  key: string,
+  page: { cursor: string | undefined; limit: number }
+) {
+  const { entries, next } = yield* found.executions.places.map.page({ ...page, prefix: yield* lineOf(found, key) })
+  const rows = yield* Effect.forEach(entries, ([, { id }]) => rowOf(found, id), { concurrency: 100 })
+  return { rows: rows.flatMap((row) => (row === undefined || row.state === "ended" ? [] : [row])), next }
+})
+
+/** Interrupts the executions of an open key, and returns their ids. */
+export const interruptKey = (found: Found, key: string) =>
+  Effect.flatMap(lineOf(found, key), (line) => interruptLine(found.executions, line))
+
+/** How many failed and stalled executions are searched for blocked keys. */
+const maxSuspects = 100
+
+/** Returns the first execution of a key that is full, if none of its admitted executions can end by itself. */
+const blockerOf = Effect.fnUntraced(function* (found: Found, key: string) {
+  const [{ places }, line] = [found.executions, [found.tag, key] as const]
+  const front = yield* places.front(line)
+  if (front.length === 0 || !(yield* places.look(line, front.at(-1)![1].max)).isFull) return undefined
+  let first
+  for (const [, { id }] of front) {
+    const { state } = (yield* rowOf(found, id)) ?? ({ state: "ended" } as const)
+    if (state !== "failed" && state !== "stalled" && state !== "ended") return undefined
+    first ??= { key, id, state }
+  }
+  return first
+}, Tx.transact)
+
+/**
+ * Finds open keys that are blocked, among those of the first failed and stalled executions, and those of the `suspended`
+ * ones. Also returns which of the latter wait for their keys.
+ */
+export const blockedKeys = Effect.fnUntraced(function* (found: Found, suspended: ReadonlyArray<string>) {
+  const [{ executions, tag }, queue] = [found, found.executions.queue(found.tag)]
+  if (Option.isNone(yield* executions.places.map.first({ prefix: [tag] }))) return { blocked: [], waiting: [] }
+  const waiting = yield* Effect.filter(
+    suspended,
+    (id) => Effect.map(queue.get(id), Option.exists(waitsForKey)),
+    together
+  )
+  const ready = { before: (yield* now) + 2 * maxBackoffMillis }
+  const stuck = [filters.failed, { ...filters.stalled, ready }].map((it) => queue.list(it, { limit: maxSuspects }))
+  const suspects = [...(yield* Effect.all(stuck, together)).flat(), ...waiting.map((id) => ({ id }))]
+  const keys = new Set((yield* withStarts(found, suspects)).flatMap(({ key }) => key ?? []))
+  const blockers = yield* Effect.forEach(keys, (key) => blockerOf(found, key), together)
+  return { blocked: blockers.filter((it) => it !== undefined), waiting }
+})
 
 const entriesOf = ({ inbox, journal }: Executions, ref: Ref) =>
   Effect.map(Effect.all([inCommitOrder(journal, ref), inbox.entries({ prefix: ref })], together), (both) => both.flat())
@@ -350,9 +416,8 @@ export const stop = Effect.fnUntraced(function* (
 ) {
   const ref: Ref = [tag, id]
   if (action === "interrupt") return yield* executions.resume(ref, "safe")
-  const reads = [executions.find(ref), executions.journal.has([...ref, "start", ""])] as const
-  const [{ job, result }, exists] = yield* Effect.all(reads, together)
-  if (!exists || result !== undefined) return false
+  const [{ job, result }, start] = yield* Effect.all([executions.find(ref), executions.entry(ref, "start")], together)
+  if (start === undefined || result !== undefined) return false
   const journal = new Journal(yield* entriesOf(executions, ref))
   // A run may be in a step that has no journal entry. Record an unknown started step, in case a parent restarts this
   // child.
@@ -362,7 +427,7 @@ export const stop = Effect.fnUntraced(function* (
   for (const [name, { value }] of journal.all("owned"))
     if (value.state !== "stopped" && !journal.has("signal", name)) yield* executions.release(ref, name, value)
   if (journal.has("overdue")) yield* executions.overdue.remove(ref)
-  yield* executions.end(ref, { cause: [{}] }, "interrupted")
+  yield* executions.endAsInterrupted(ref, start)
   return true
 }, Tx.transact)
 

@@ -45,11 +45,14 @@ export interface Execution<Payload> {
   readonly payload: Option.Option<Payload>
   /** When the execution started, in milliseconds since 1970. */
   readonly startedMillis: number | undefined
+  /** The key of its `open` limit, if `withScheduling` has given it one. */
+  readonly key?: string
   /** Why a stalled or failed execution has stopped. */
   readonly failure?: string | undefined
   /**
    * The first 16 things that the execution waits for, if it is suspended or sleeps in its worker. A step that
    * must finish before an interrupt, a failure or the end of a race can take effect comes first, with the kind `step`.
+   * If its `open` key is full, this has only that key, with the kind `key`.
    */
   readonly waitsFor?: ReadonlyArray<{ readonly kind: string; readonly name: string }>
   /** The first 1,000 backoffs of `Activity.retry` that the execution waits for. Missing if there are none. */
@@ -62,12 +65,17 @@ export interface Execution<Payload> {
 
 const limit = 100
 
-type Row = Omit<Execution<unknown>, "payload"> & { readonly payload: unknown }
+type Row = Omit<Execution<unknown>, "payload"> & { readonly payload: unknown; readonly waitsForKey?: boolean }
 
-const endedRows = (workflow: Workflow.Any): Stream.Stream<Row, StoreError, WorkflowEngine> =>
+type Page = Effect.Effect<{ readonly rows: ReadonlyArray<Row>; readonly next: string | undefined }, StoreError, Store>
+
+const pagedRows = (
+  workflow: Workflow.Any,
+  read: (found: Found, page: { cursor: string | undefined; limit: number }) => Page
+): Stream.Stream<Row, StoreError, WorkflowEngine> =>
   Stream.paginate<string | undefined, Row, StoreError, WorkflowEngine>(undefined, (cursor) =>
     Effect.map(
-      withWorkflow(workflow, (found) => inspect.ended(found, { cursor, limit })),
+      withWorkflow(workflow, (found) => read(found, { cursor, limit })),
       ({ next, rows }) => [rows, Option.fromUndefinedOr(next)]
     )
   )
@@ -91,9 +99,10 @@ const withoutSecrets = ({ error, ...backoff }: Backoff): Backoff => ({
   error: error && Secrets.unlabelled(Secrets.hideLabelled(error))
 })
 
-const withPayload = (workflow: Workflow.Any, row: Row) =>
+const withPayload = (workflow: Workflow.Any, { waitsForKey, ...row }: Row) =>
   Effect.map(Effect.option(jsonCodec(workflow.payloadSchema).decode(row.payload)), (payload) => ({
     ...row,
+    ...(waitsForKey && { waitsFor: [{ kind: "key", name: row.key! }] }),
     ...(row.backoffs && { backoffs: row.backoffs.map(withoutSecrets) }),
     payload
   }))
@@ -102,27 +111,58 @@ const withPayload = (workflow: Workflow.Any, row: Row) =>
  * Returns the executions of a workflow in one state: `ready`, `running`, `suspended`, `stalled`, `failed` or `ended`.
  * Of those that have ended, the latest comes first.
  *
+ * With `key`, returns only those with this `open` key. Without a `state`, these are all that have not ended, in the
+ * order of their starts.
+ *
  * The stream ends, and contains each execution at most once, whatever you do with them. It omits any that enters the
  * state after its first element. It is not a snapshot, so an execution whose state changes meanwhile may be missing.
  *
  * - Errors: `InvalidInput` if the `WorkflowEngine` is not Weft's. An unreadable payload is `None`, not an error.
  * - Cost: a few round trips for each 100 executions. Except for `ended`, it reads and keeps the ids of all executions
- *   in the state before it returns the first.
+ *   in the state before it returns the first. With `key`, it reads the open executions of that key instead, but for
+ *   `ended`, it reads those of all keys.
  */
 export const list = <W extends Workflow.Any>(
   workflow: W,
-  options: { readonly state: State }
+  options:
+    | { readonly state: State; readonly key?: string | undefined }
+    | { readonly state?: undefined; readonly key: string }
 ): Stream.Stream<
   Execution<W["payloadSchema"]["Type"]>,
   StoreError,
   WorkflowEngine | W["payloadSchema"]["DecodingServices"]
 > => {
-  checkOptions("WeftWorkflow.list", options, { state: true })
-  const { state } = options
-  return Stream.mapEffect(state === "ended" ? endedRows(workflow) : unendedRows(workflow, state), (row) =>
-    withPayload(workflow, row)
+  checkOptions("WeftWorkflow.list", options, { state: true, key: true })
+  const { key, state } = options
+  const rows =
+    state === "ended"
+      ? pagedRows(workflow, inspect.ended)
+      : key === undefined && state !== undefined
+        ? unendedRows(workflow, state)
+        : pagedRows(workflow, (found, page) => inspect.ofKey(found, key!, page))
+  return rows.pipe(
+    Stream.filter((row) => row.key === (key ?? row.key) && row.state === (state ?? row.state)),
+    Stream.mapEffect((row) => withPayload(workflow, row))
   )
 }
+
+/**
+ * Interrupts all executions with this `open` key that have not ended, and returns how many. Those that wait for the key
+ * end immediately, and the others run their compensations. Joins your transaction. In a workflow, call it in a step.
+ *
+ * - Errors: `InvalidInput` for an invalid key, or if the `WorkflowEngine` is not Weft's.
+ * - Cost: one commit for each 100 executions, the newest first. It misses those that start after its first commit.
+ */
+export const interruptAll = (
+  workflow: Workflow.Any,
+  options: { readonly key: string }
+): Effect.Effect<number, StoreError, WorkflowEngine> =>
+  withWorkflow(workflow, (found) =>
+    Effect.gen(function* () {
+      yield* requireKnownOptions("WeftWorkflow.interruptAll", options, { key: true })
+      return (yield* inspect.interruptKey(found, options.key)).length
+    })
+  )
 
 /**
  * Returns the state and the payload of one execution, as `list` does. Returns `None` if no execution has this id, or if

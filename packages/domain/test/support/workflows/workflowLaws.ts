@@ -3,12 +3,15 @@ import { strict as assert } from "node:assert"
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
+import * as Stream from "effect/Stream"
 import { TestClock } from "effect/testing"
 import * as Activity from "effect/workflow/Activity"
 import * as Workflow from "effect/workflow/Workflow"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
+import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import type { Law } from "../collections/concurrentLaws.ts"
 import {
   asTimePasses,
@@ -28,6 +31,42 @@ const undone = <R>(self: Effect.Effect<unknown, never, R>) =>
   Effect.flip(Tx.transact(Effect.andThen(self, Effect.fail("no"))))
 
 const laws = [
+  {
+    name: "workflows: concurrent starts respect the limit of an open key, in order, and leave no entry of it",
+    run: Effect.gen(function* () {
+      const log: Array<string> = []
+      const it = yield* scenario((key) =>
+        Effect.all([loggedStep(log, `${key} begins`), signal("go"), loggedStep(log, `${key} ends`)])
+      )
+      const limited = (onFull: "wait" | "skip" | "interrupt") =>
+        WeftWorkflow.withScheduling(it.workflow, () => ({ open: { key: "one", onFull } }))
+      const start = (key: string, onFull: Parameters<typeof limited>[0] = "wait") =>
+        it.call(limited(onFull).execute({ key }, { discard: true }))
+      const line = it.call(Stream.runCollect(WeftWorkflow.list(it.workflow, { key: "one" })))
+      const untilLogged = (count: number) =>
+        waitUntil(
+          `${count} steps`,
+          Effect.sync(() => log.length >= count)
+        )
+      yield* undone(start("undone"))
+      yield* Effect.all([it.work, Effect.forEach(["a", "b", "c", "d"], (key) => start(key), { concurrency: 4 })])
+      yield* start("skipped", "skip")
+      const order = yield* line
+      const keys = order.map(({ payload }) => Option.getOrThrow(payload).key)
+      assert.deepEqual(keys.toSorted(), ["a", "b", "c", "d"])
+      for (const { id } of order.slice(0, 3).toReversed())
+        yield* Tx.transact(executions.signal(["Law", id], "go", { value: "go" }))
+      yield* Effect.all([untilLogged(7), start("newest", "interrupt"), untilLogged(8)])
+      const steps = keys.flatMap((key) => [`${key} begins`, `${key} ends`])
+      assert.deepEqual(log, [...steps.slice(0, 7), "newest begins"])
+      assert.equal(yield* it.call(WeftWorkflow.interruptAll(it.workflow, { key: "one" })), 1)
+      yield* waitUntil(
+        "the key is gone",
+        Effect.map(executions.places.map.size, (size) => size === 0)
+      )
+      assert.equal(yield* executions.ended.size, 6)
+    })
+  },
   {
     name: "workflows: wake-ups and new executions take turns",
     run: Effect.gen(function* () {

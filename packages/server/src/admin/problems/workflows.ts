@@ -35,14 +35,17 @@ const manyDefects = tolerances.transaction.faults
  */
 const signalWaits = { least: 5, firstMillis: 3 * dayMillis }
 
+const delayedWithoutTimeout = ({ sample }: JobFacts) =>
+  sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)
+
 /** Reports an execution that waits without a time limit, and for far longer than other executions did. */
 const checkLongWait = Effect.fnUntraced(function* (
-  { nowMillis, past, queue, sample }: JobFacts,
-  found: Workflows.Found
+  { nowMillis, past, queue }: JobFacts,
+  found: Workflows.Found,
+  withoutTimeout: JobFacts["sample"]["delayed"]
 ) {
   const track = past.of("signal", queue.name)
   const usual = (track?.total.calls ?? 0) < signalWaits.least ? undefined : usualRun(track)
-  const withoutTimeout = sample.delayed.filter(({ metadata }) => metadata.ready > Number.MAX_SAFE_INTEGER)
   const [job] = withoutTimeout.toSorted((a, b) => a.metadata.added - b.metadata.added)
   if (job === undefined || !isLong(nowMillis - job.metadata.added, usual, signalWaits.firstMillis)) return undefined
   // Ignore waits for child workflows, which may sleep for a month. A stuck child is reported under its own workflow.
@@ -93,6 +96,27 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
   return findings.map((finding): Finding | undefined => finding && { kind: "failing", ...finding })
 })
 
+type Blocker = Effect.Success<ReturnType<typeof Workflows.blockedKeys>>["blocked"][number]
+
+const advice: Readonly<Record<Blocker["state"], string>> = {
+  failed: "has failed. Resume or interrupt it",
+  stalled: "has stalled",
+  ended: "has ended in an older release. Start a worker of this release, which frees the key"
+}
+
+/** Reports the open keys under which no further execution can start. */
+const checkKeys = (blocked: ReadonlyArray<Blocker>): Finding | undefined => {
+  const worst = blocked.find(({ state }) => state !== "stalled") ?? blocked[0]
+  return (
+    worst &&
+    overdue(`${plural(blocked.length, "blocked key")}, such as ${JSON.stringify(worst.key)}`, {
+      level: worst.state === "stalled" ? "warning" : "error",
+      list: worst.state === "ended" ? "suspended" : worst.state,
+      detail: `No further execution with this key can start, because execution ${worst.id} ${advice[worst.state]}`
+    })
+  )
+}
+
 export const workflowProblems = Effect.fnUntraced(function* (
   facts: JobFacts,
   found: Workflows.Found,
@@ -101,7 +125,13 @@ export const workflowProblems = Effect.fnUntraced(function* (
   const { nowMillis, past, queue, sample } = facts
   const subject = { subject: "workflow", collection: queue.name, name: found.name } as const
   const overdueWork = yield* Workflows.overdue(found)
+  const suspended = delayedWithoutTimeout(facts)
+  const { blocked, waiting } = yield* Workflows.blockedKeys(
+    found,
+    suspended.map(({ id }) => id)
+  )
   const executionFindings = [
+    checkKeys(blocked),
     ...(yield* failures(found, summary)),
     overdueWork &&
       overdue(`${plural(overdueWork.count, "execution")} with work that does not end`, {
@@ -109,7 +139,12 @@ export const workflowProblems = Effect.fnUntraced(function* (
         detail: `Execution ${overdueWork.id} has waited for ${overdueWork.what} for longer than settleTime. Nothing is undone until that ends`
       }),
     yield* checkLongRun(facts, sample.active.map(sinceLastSleep), "execution"),
-    yield* checkLongWait(facts, found)
+    // One that waits for its key is not at fault, and must not hide the one that has the key.
+    yield* checkLongWait(
+      facts,
+      found,
+      suspended.filter(({ id }) => !waiting.includes(id))
+    )
   ]
   return [
     ...problemsAbout(

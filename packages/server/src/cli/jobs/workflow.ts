@@ -42,14 +42,15 @@ const date = (millis: number | undefined) => (millis === undefined ? undefined :
 
 const short = (json: Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
 
-const waitsOf = ({ waitsFor = [] }: Execution) =>
-  waitsFor.length === 0 ? undefined : waitsFor.map(({ kind, name }) => `${kind} ${name}`).join(", ")
+const waitsOf = ({ key, waitsFor = [], waitsForKey }: Execution) =>
+  waitsForKey ? `key ${key}` : waitsFor.map(({ kind, name }) => `${kind} ${name}`).join(", ") || undefined
 
 const rowOf = (row: Execution): Row => ({
   id: row.id,
   state: row.outcome === undefined ? row.state : `${row.state}: ${row.outcome}`,
   started: date(row.startedMillis),
   ended: date(row.endedMillis),
+  ...(row.key !== undefined && { key: row.key }),
   payload: short(row.payload),
   waitsFor: waitsOf(row),
   failure: short(causeFirst(row.failure)?.replace("\n", ". "))
@@ -57,6 +58,26 @@ const rowOf = (row: Execution): Row => ({
 
 /** The states that `list` prints by default. Those that need attention come first. */
 const unended = ["failed", "stalled", "running", "ready", "suspended"] as const
+
+/** Returns the first executions of an open key that are in one of the states. Those that have ended come last. */
+const executionsOfKey = Effect.fnUntraced(function* (
+  workflow: Workflows.Found,
+  key: string,
+  states: ReadonlyArray<ExecutionState>,
+  limit: number
+) {
+  const rows: Array<Execution> = []
+  // Executions that have ended have no index by key.
+  for (const selection of states.includes("ended") ? [{ key }, { state: "ended" as const }] : [{ key }]) {
+    let cursor: string | undefined
+    do {
+      const page = yield* executionsIn(workflow, selection, cursor, 100)
+      rows.push(...page.rows.filter((row) => row.key === key && states.includes(row.state)))
+      cursor = page.next
+    } while (cursor !== undefined && rows.length < limit)
+  }
+  return rows.slice(0, limit)
+})
 
 const list = Command.make(
   "list",
@@ -67,12 +88,14 @@ const list = Command.make(
       Flag.withDescription("Only executions in this state. Can be repeated. Default: all but ended"),
       Flag.atLeast(0)
     ),
+    key: optional(Flag.String("key"), "Only executions with this open key, in the order of their starts"),
     limit,
     reveal
   },
-  Effect.fnUntraced(function* ({ json, limit, name, states }) {
+  Effect.fnUntraced(function* ({ json, key, limit, name, states }) {
     if (Option.isNone(name)) {
       if (states.length > 0) return yield* refuse("--state needs the name of a workflow.")
+      if (Option.isSome(key)) return yield* refuse("--key needs the name of a workflow.")
       const rows = yield* Effect.forEach(yield* readableWorkflows, (each) =>
         Effect.zipWith(Workflows.summaryOf(each), Workflows.recentErrors(each), ({ counts }, errors) => ({
           name: each.name,
@@ -85,9 +108,13 @@ const list = Command.make(
     }
     const workflow = yield* open(name.value)
     const rows: Array<Execution> = []
-    for (const state of states.length > 0 ? new Set(states) : unended) {
-      if (rows.length < limit) rows.push(...(yield* executionsIn(workflow, state, undefined, limit - rows.length)).rows)
-    }
+    const wanted = states.length > 0 ? [...new Set(states)] : unended
+    if (Option.isSome(key)) rows.push(...(yield* executionsOfKey(workflow, key.value, wanted, limit)))
+    else
+      for (const state of wanted) {
+        if (rows.length < limit)
+          rows.push(...(yield* executionsIn(workflow, { state }, undefined, limit - rows.length)).rows)
+      }
     if (rows.length === 0 && states.length === 0)
       yield* Console.error("No execution is in progress. To see those that have ended, add --state ended.")
     yield* printPage(json, json ? rows : rows.map(rowOf), limit)
@@ -190,15 +217,27 @@ const interrupt = Command.make(
   {
     ...target,
     name,
-    executions: Argument.atLeast(execution, 1),
+    executions: Argument.atLeast(execution, 0),
+    key: optional(Flag.String("key"), "Interrupts all executions with this open key"),
     force: toggle(
       "force",
       "Ends them immediately, without a worker. Runs no compensation, and lists those that are outstanding"
     )
   },
-  Effect.fnUntraced(function* ({ executions, force, json, name, store }) {
+  Effect.fnUntraced(function* ({ executions, force, json, key, name, store }) {
+    if (Option.isSome(key) === executions.length > 0)
+      return yield* refuse("Specify either executions or --key. Nothing was interrupted.")
     yield* onlyInNamedLocation
-    yield* change(yield* open(name), executions, force ? "abort" : "interrupt", { json, store })
+    const workflow = yield* open(name)
+    if (Option.isNone(key)) return yield* change(workflow, executions, force ? "abort" : "interrupt", { json, store })
+    // With --force, too, all are interrupted first. Otherwise the end of one would let the next one start.
+    const ids = yield* Workflows.interruptKey(workflow, key.value)
+    if (ids.length === 0)
+      return yield* new NothingThere({ message: `No open execution has the key ${JSON.stringify(key.value)}.` })
+    for (const id of ids)
+      yield* force
+        ? Effect.andThen(Workflows.stop(workflow, id, "abort"), printSkippedCompensations(workflow, id, json))
+        : printValue(json, id)
   }, inStore)
 ).pipe(Command.withDescription("Lets executions run their compensations and end. Prints their ids"))
 

@@ -258,6 +258,9 @@ export const Execution = Struct({
   startedMillis: optional(Num),
   /** The first 16 things that a suspended execution waits for. */
   waitsFor: optional(List(Struct({ kind: EventKind, name: Text }))),
+  /** The key of its limit on open executions, and whether it is suspended because that key is full. */
+  key: optional(Text),
+  waitsForKey: optional(Flag),
   /** When its first sleep or its backoff ends. */
   nextMillis: optional(Num),
   /** Why its last run has failed. */

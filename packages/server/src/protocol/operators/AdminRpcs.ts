@@ -124,8 +124,12 @@ export class AdminRpcs extends RpcGroup.make(
   rpcWithPayload("Admin.changeJob", { queue, id, action: Responses.JobAction }, Schema.Boolean),
   rpcWithPayload("Admin.changeQueue", { queue, action: Responses.QueueAction }, Schema.Void),
 
-  /** `queue` is the job queue of a workflow. */
-  rpcWithPayload("Admin.executions", { queue, state: Responses.ExecutionState, cursor, reveal }, Responses.Executions),
+  /** `queue` is the job queue of a workflow. With `key`, returns instead the open executions of that key, in any state. */
+  rpcWithPayload(
+    "Admin.executions",
+    { queue, state: Responses.ExecutionState, key: Schema.optional(Schema.String), cursor, reveal },
+    Responses.Executions
+  ),
   /** `id` may also be the idempotency key. */
   rpcWithPayload("Admin.execution", { queue, id, reveal }, Schema.NullOr(Responses.ExecutionDetail)),
   /**
@@ -148,6 +152,8 @@ export class AdminRpcs extends RpcGroup.make(
   ),
   /** Returns the number of executions that were resumed. Skips those that need the name of a step. */
   rpcWithPayload("Admin.resumeFailed", { queue }, Schema.Number),
+  /** Interrupts the open executions of a key, and returns how many. */
+  rpcWithPayload("Admin.interruptKey", { queue, key: Schema.String }, Schema.Number),
 
   /** The sizes and sections of at most `pageRows` collections. Leaves out those that the caller may not read. */
   rpcWithPayload("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Responses.Collection)),

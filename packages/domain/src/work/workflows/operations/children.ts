@@ -44,8 +44,9 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
   // This execution has stopped the child earlier. Only an owner can start a stopped child again, so it first restarts
   // the child as its owner, and gives up the ownership below.
   if (owned.stateOf(childSignal(child)) === "stopped")
-    yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value)
-  if (!(yield* shared.executions.start(child, payload))) yield* shared.executions.disown(child)
+    yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value, false)
+  if (!(yield* shared.executions.start(child, payload, { ref, isAwaited: false })))
+    yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
 

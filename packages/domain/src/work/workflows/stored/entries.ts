@@ -213,6 +213,8 @@ export const Kind: Schema.Literals<ReadonlyArray<Kind>> = Schema.Literals([
   "halt"
 ])
 
+export const OnFull = Schema.Literals(["wait", "skip", "interrupt"])
+
 export const Entry = Schema.Struct({
   /** The store's time when the entry was made. */
   at: Schema.Finite,
@@ -236,13 +238,18 @@ export const Entry = Schema.Struct({
    * the winner of a race that must be run again, because its sides register compensations or start children.
    */
   mustReplay: Schema.optionalKey(Schema.Boolean),
-  /** Only in `start`: the group and the priority of the execution (`scheduling.ts`). */
+  /** Only in `start`: the group, the priority and the open key of the execution (`scheduling.ts`). */
   scheduling: Schema.optionalKey(
     Schema.Struct({
       group: Schema.optionalKey(Schema.Struct({ key: Schema.String, concurrency: Schema.Int })),
-      priority: Schema.optionalKey(Schema.Int)
+      priority: Schema.optionalKey(Schema.Int),
+      open: Schema.optionalKey(Schema.Struct({ key: Schema.String, max: Schema.Int, onFull: OnFull }))
     })
   ),
+  /** In `start`: its position in the line of its open key (`openLimits.ts`). In a result: the one that it has left. */
+  position: Schema.optionalKey(Schema.Int),
+  /** Only in `start`: the payload of an execution that has had to wait for its key, and has not run. `value` is `null`. */
+  withheld: Schema.optionalKey(Schema.Json),
   /** Only in the `clock` of a backoff: the label of the failure that has ended the attempt. */
   failed: Schema.optionalKey(Schema.String)
 })
@@ -251,11 +258,23 @@ export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { 
 export type Key = readonly [workflow: string, id: string, Kind, name: string]
 export type Stored = ReadonlyArray<readonly [Key, Entry]>
 
+/** Whether the payload of this entry `start` is withheld. No payload is `null`, because its Schema is a struct. */
+export const isWithheld = (start: Entry | undefined): boolean => start?.value === null && start.withheld !== undefined
+
+/** Returns an entry `start` whose value is the payload. */
+export const withPayload = ({ withheld, ...start }: Entry): Entry => ({
+  ...start,
+  value: start.value ?? withheld ?? null
+})
+
 /** Names an entry within its journal. */
 export const labelOf = (kind: Kind, name: string): string => `${kind} ${name}`
 
 /** Stands for the finalizers that belong to no step, in a list of work to compensate. */
 export const unnamedFinalizers: string = labelOf("finalizers", "")
+
+/** What the job of an execution waits for while its open key is full. */
+export const waitForKey: string = labelOf("start", "open key")
 
 /** The name of the entry `awaited` that describes the payload. */
 export const ofPayload: string = labelOf("start", "")

@@ -1,6 +1,6 @@
 /**
- * The group and the priority of an execution. The process that starts it chooses them, and the entry `start` keeps
- * them. So any process can add a job for the execution, even if it doesn't know the workflow.
+ * The group, the priority and the open key of an execution. The process that starts it chooses them, and the entry
+ * `start` keeps them. So any process can add a job for the execution, even if it doesn't know the workflow.
  */
 import * as Context from "effect/Context"
 import * as Data from "effect/Data"
@@ -10,8 +10,8 @@ import { isStruct } from "../../../backend/content.ts"
 import { invalidInput } from "../../../backend/errors.ts"
 import { checkCallOptions } from "../../../backend/input/knownOptions.ts"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
-import { byPriority, groupOf } from "../../jobs/stored/newJob.ts"
-import type { Entry } from "./entries.ts"
+import { byPriority, groupOf, oneOf } from "../../jobs/stored/newJob.ts"
+import { type Entry, OnFull } from "./entries.ts"
 
 /** What the function of `withScheduling` returns for one execution. */
 interface Scheduling {
@@ -22,7 +22,39 @@ interface Scheduling {
   readonly group?: { readonly key: string; readonly concurrency?: number | undefined } | undefined
   /** Lower numbers run first. A whole number from -1,000 to 1,000. Default: that of the parent, or 0. */
   readonly priority?: number | undefined
+  /** Limits the executions of this workflow that have the same key and have not ended, even if they are suspended. */
+  readonly open?: OpenLimit | undefined
 }
+
+interface OpenLimit {
+  /** Up to 200 characters. */
+  readonly key: string
+  /** From 1 to 1,000. Default: 1. */
+  readonly max?: number | undefined
+  /**
+   * What a new execution does if the key has `max` open ones. Default: `wait`.
+   * - `wait`: it is suspended until its turn comes, in the order of the starts.
+   * - `skip`: it ends as interrupted, without running.
+   * - `interrupt`: it interrupts the oldest, and waits until that has ended. A newer start replaces it meanwhile.
+   */
+  readonly onFull?: typeof OnFull.Type | undefined
+}
+
+/** The limits of `open` are those of a group of jobs. */
+const [maxKeyCharacters, maxOpen] = [200, 1_000]
+
+/** Throws unless an open key can be stored. */
+export const checkedKey = (key: string): string => {
+  if (typeof key === "string" && key.isWellFormed() && key.length <= maxKeyCharacters) return key
+  const given = typeof key === "string" ? `this one of ${key.length}` : typeof key
+  throw invalidInput(`An open key must be well-formed text of up to ${maxKeyCharacters} characters, not ${given}`)
+}
+
+const openLimitOf = ({ key, max = 1, onFull = "wait" }: OpenLimit) => ({
+  key: checkedKey(key),
+  max: wholeNumber("The max of open", max, 1, maxOpen),
+  onFull: oneOf("onFull", OnFull.literals, onFull)
+})
 
 /** A worker remembers for each priority whose turn it is, so their number is limited. */
 const maxPriority = 1_000
@@ -32,21 +64,24 @@ const SchedulingOf = Context.Reference<(payload: any) => Scheduling>("@weft/doma
 })
 
 /**
- * Returns the workflow with a function that chooses the `group` and the `priority` of each execution from its payload.
- * Start executions with the returned workflow. The process that starts one calls the function, which must be pure, and
- * the execution keeps the result. A child inherits the priority of its parent, but not the group.
+ * Returns the workflow with a function that chooses the `group`, the `priority` and the `open` limit of each execution
+ * from its payload. Start executions with the returned workflow. The process that starts one calls the function, which
+ * must be pure, and the execution keeps the result. A child inherits only the priority of its parent.
  *
  * Only an execution that is running counts towards the limit of its group. One that waits for its group is `ready`.
- * Priorities also apply within a group.
+ * Priorities also apply within a group. An execution counts towards its `open` limit until it has ended.
  *
  * ```ts
  * const Fair = WeftWorkflow.withScheduling(Order, ({ customer }) => ({ group: { key: customer, concurrency: 2 } }))
+ * const OneByOne = WeftWorkflow.withScheduling(Sync, ({ user }) => ({ open: { key: user } }))
  * ```
  *
  * - Errors: if the function throws or returns an invalid value, nothing is started, and `execute` dies. A parent stops
- *   as failed instead, and waits to be resumed.
+ *   as failed instead, and waits to be resumed. So does a parent whose child would wait for the parent's own `open`
+ *   key.
  * - Cost: a few reads for each run in a group. Such an execution suspends at every sleep and child, and replays its
- *   journal afterwards. With more than 16 children of other workflows, it first waits for up to 5 seconds.
+ *   journal afterwards. With more than 16 children of other workflows, it first waits for up to 5 seconds. With `open`,
+ *   a start and an end each read up to `max` small entries, and conflict with the others of their key.
  */
 export const withScheduling = <W extends Workflow.Workflow<any, any, any, any>>(
   workflow: W,
@@ -57,27 +92,34 @@ export const withScheduling = <W extends Workflow.Workflow<any, any, any, any>>(
   return workflow.annotate(SchedulingOf, scheduling) as W
 }
 
-/** The function of `withScheduling` has thrown, or has returned an invalid value. */
+/** The function of `withScheduling` has thrown, or has returned a value that is invalid, or would cause a deadlock. */
 export class InvalidScheduling extends Data.TaggedError("InvalidScheduling")<{
   readonly message: string
   readonly cause: unknown
 }> {}
 
+const optionNames = {
+  group: { key: true, concurrency: true },
+  priority: true,
+  open: { key: true, max: true, onFull: true }
+} as const
+
 const checked = (given: Scheduling, inherited: number | undefined): Entry["scheduling"] => {
   // A promise or an Effect has none of the options, and would silently mean no limit.
   if (!isStruct(given)) throw invalidInput("It must return a plain object, such as { group: { key }, priority }")
-  checkCallOptions("Its result", given, { group: { key: true, concurrency: true }, priority: true })
-  const { group, priority = inherited } = given
-  if (group === undefined && priority === undefined) return undefined
+  checkCallOptions("Its result", given, optionNames)
+  const { group, open, priority = inherited } = given
+  if (group === undefined && priority === undefined && open === undefined) return undefined
   return {
+    ...(open !== undefined && { open: openLimitOf({ ...open }) }),
     ...(group !== undefined && { group: groupOf({ ...group }) }),
     ...(priority !== undefined && { priority: wholeNumber("The priority", priority, -maxPriority, maxPriority) })
   }
 }
 
 /**
- * Calls the function of `withScheduling`. Run this only for a new execution, so that a later change of that function
- * can't break the replay of a parent. `parent` is the entry `start` of that parent.
+ * Calls the function of `withScheduling`. Fail by this only for a new execution, so that a later change of that
+ * function can't break the replay of a parent. `parent` is the entry `start` of that parent.
  */
 export const choose = (workflow: Workflow.Any, payload: unknown, parent?: Entry) =>
   Effect.try({

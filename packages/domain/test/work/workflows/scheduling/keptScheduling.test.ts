@@ -53,7 +53,7 @@ law("a child that starts again keeps its scheduling, unless it gets another payl
     const earlier = (yield* executions.entry(ref, "start")) && ({ state: "stopped", child: ref } as const)
     yield* executions.startChild(ref, payload, ["Law", "parent"], earlier)
     const { job } = yield* executions.find(ref)
-    yield* executions.end(ref, { cause: [{}] }, "interrupted")
+    yield* executions.endAsInterrupted(ref, (yield* executions.entry(ref, "start"))!)
     return job!.priority
   }, Tx.transact)
   // The job of a start has the priority 2 * p + 1. So these are the priorities 1, 1 and 3.

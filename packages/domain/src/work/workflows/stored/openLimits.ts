@@ -1,0 +1,239 @@
+/**
+ * Limits the open executions of a key (`open` of `withScheduling`). An execution takes a place in the line of its key
+ * (`Places.ts`) in the transaction that starts it, and leaves in the one that ends it.
+ *
+ * One that must wait has a delayed job, and its payload is *withheld*: `start` has it in another field until the first
+ * run after its admission. A worker of a release without this limit can't read such a payload. So whatever wakes the
+ * job, that worker only sets it aside.
+ *
+ * Such a worker does run admitted executions, and ends them without freeing their places. These places are *stale*,
+ * and `repairLines` removes them.
+ */
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type * as DMap from "../../../data/collections/map/DMap.ts"
+import type { Store } from "../../../stm/store/Store.ts"
+import * as Tx from "../../../stm/Tx.ts"
+import { listen } from "../../../stm/waiting/listen.ts"
+import type * as DJobs from "../../jobs/DJobs.ts"
+import { type Entry, isWithheld, type Key, type Ref, waitForKey, withPayload } from "./entries.ts"
+import type { Line, Placed, PlaceKey, Places } from "./Places.ts"
+import { InvalidScheduling, jobOptionsOf } from "./scheduling.ts"
+
+/** The execution whose code starts another one. `isAwaited` is `false` only for a detached start. */
+export interface Starter {
+  readonly ref: Ref
+  readonly isAwaited: boolean
+}
+
+type Call<A = unknown> = Effect.Effect<A, StoreError, Store>
+
+/** What this file needs of `Executions.ts`, which imports it. */
+interface Executions {
+  readonly places: Places
+  readonly journal: DMap.DMap<Key, Entry>
+  readonly results: DMap.DMap<Ref, Entry>
+  queue(workflow: string): { add(value: { waitsFor?: ReadonlyArray<string> }, options: DJobs.AddOptions): Call }
+  find(ref: Ref): Call
+  entry(ref: Ref, kind: "start"): Call<Entry | undefined>
+  lineage(ref: Ref): Call<ReadonlyArray<Ref>>
+  isInterrupted(ref: Ref): Call<boolean>
+  setStart(ref: Ref, start: Entry): Call
+  wake(ref: Ref): Call
+  resume(ref: Ref, interrupt: "safe"): Call<boolean>
+  endAsInterrupted(ref: Ref, start: Entry): Call<void>
+}
+
+/** How many places one transaction interrupts or repairs. */
+const pageSize = 100
+
+const keyOf = ([workflow]: Ref, start: Entry | undefined): PlaceKey | undefined =>
+  start?.position === undefined
+    ? undefined
+    : start.scheduling?.open && [workflow, start.scheduling.open.key, start.position]
+
+/** Returns the place of an execution. Another one may have its position, because an empty line begins again at 0. */
+const placeOf = Effect.fnUntraced(function* ({ places }: Executions, ref: Ref, start: Entry | undefined) {
+  const key = keyOf(ref, start)
+  const place = key && Option.getOrUndefined(yield* places.map.get(key))
+  return place?.id === ref[1] ? ([key!, place] satisfies Placed) : undefined
+})
+
+const admit = (executions: Executions, line: Line): Call =>
+  Effect.flatMap(executions.places.admit(line), (ids) =>
+    Effect.forEach(ids, (id) => executions.wake([line[0], id]), { concurrency: "unbounded", discard: true })
+  )
+
+const free = (executions: Executions, key: PlaceKey): Call =>
+  Effect.andThen(executions.places.map.removeMany([key]), admit(executions, [key[0], key[1]]))
+
+/** Frees the place of an execution that has ended, and admits the next ones. */
+export const leave = (executions: Executions, ref: Ref, start: Entry | undefined): Call =>
+  Tx.transact(Effect.flatMap(placeOf(executions, ref, start), (it) => (it ? free(executions, it[0]) : Effect.void)))
+
+/** Frees those of the places whose executions have ended or are gone. Returns whether there were any. */
+const freeStale = Effect.fnUntraced(function* (executions: Executions, placed: ReadonlyArray<Placed>) {
+  const refs = placed.map(([[workflow], { id }]): Ref => [workflow, id])
+  const [results, starts] = yield* Effect.all(
+    [executions.results.getMany(refs), executions.journal.getMany(refs.map((ref) => [...ref, "start", ""] as const))],
+    { concurrency: "unbounded" }
+  )
+  const stale = placed.filter(([[, key, position]], i) => {
+    const own = keyOf(refs[i]!, Option.getOrUndefined(starts[i]!))
+    return Option.isSome(results[i]!) || own?.[1] !== key || own[2] !== position
+  })
+  for (const [key] of stale.slice(0, pageSize)) yield* free(executions, key)
+  return stale.length > 0
+})
+
+/** Whether the starter or one of its ancestors has a place in this line. Fails if it would wait behind that place. */
+const isSuccessor = Effect.fnUntraced(function* (executions: Executions, [workflow, key]: Line, starter: Starter) {
+  for (const ref of yield* executions.lineage(starter.ref)) {
+    const own = ref[0] === workflow ? yield* placeOf(executions, ref, yield* executions.entry(ref, "start")) : undefined
+    if (own?.[0][1] !== key) continue
+    if (!starter.isAwaited) return true
+    const message = `A child of ${JSON.stringify(workflow)} was not started, because its key ${JSON.stringify(key)} is full, and it would wait for execution ${ref[1]}, which waits for it. In withScheduling, give the child another open key, or none. Or start it with { discard: true, detached: true }`
+    return yield* new InvalidScheduling({ message, cause: undefined })
+  }
+  return false
+})
+
+/** Refuses to await an execution that waits behind the place of the starter. */
+export const checkAwaited = Effect.fnUntraced(function* (executions: Executions, ref: Ref, start: Entry, by: Starter) {
+  const own = yield* placeOf(executions, ref, start)
+  if (own?.[1].isWaiting) yield* isSuccessor(executions, [ref[0], own[0][1]], by)
+})
+
+const addJob = (executions: Executions, [workflow, id]: Ref, start: Entry) => {
+  const options = { id, onDuplicate: "replace", ...jobOptionsOf(start, "start") } as const
+  const queue = executions.queue(workflow)
+  return isWithheld(start)
+    ? queue.add({ waitsFor: [waitForKey] }, { ...options, delay: Infinity })
+    : queue.add({}, options)
+}
+
+/** Interrupts the executions that the last one of a line displaces: all but the newest, as many as the limit admits. */
+const displace = Effect.fnUntraced(function* (executions: Executions, line: Line, max: number) {
+  const last = yield* executions.places.last(line, max + 1)
+  const newest = last[Math.min(...last.map(([, it]) => it.max))]
+  // The line has room, and only waits for a further commit to admit it (`maxAdmitted`).
+  if (newest === undefined) return
+  // Usually these are interrupted already. They are not if an earlier start had another `onFull`, or a higher limit.
+  const older = yield* executions.places.map.entries({ from: [...line, 0], until: newest[0], limit: pageSize })
+  // A second interrupt would repeat a failed compensation, which is the decision of an operator.
+  for (const [, { id }] of [newest, ...older.toReversed()])
+    if (!(yield* executions.isInterrupted([line[0], id]))) yield* executions.resume([line[0], id], "safe")
+})
+
+/**
+ * Stores the entry `start` and the job of an execution that has a key, and does what `onFull` says. This is a nested
+ * transaction, because concurrent starts in one transaction must see each other.
+ */
+export const enter = Effect.fnUntraced(function* (
+  executions: Executions,
+  ref: Ref,
+  { position: _, ...given }: Entry,
+  { starter, ...how }: { readonly starter?: Starter | undefined; readonly onFull?: "wait" }
+): Effect.fn.Return<void, StoreError | InvalidScheduling, Store> {
+  const { key, max, onFull: chosen } = { ...given.scheduling!.open!, ...how }
+  const line: Line = [ref[0], key]
+  let found = yield* executions.places.look(line, max)
+  while (found.isFull && (yield* freeStale(executions, found.admitted)))
+    found = yield* executions.places.look(line, max)
+  const { isFull, position } = found
+  const onFull = !isFull ? undefined : starter && (yield* isSuccessor(executions, line, starter)) ? "wait" : chosen
+  if (onFull === "skip") {
+    yield* executions.setStart(ref, given)
+    return yield* executions.endAsInterrupted(ref, given)
+  }
+  const start = { ...given, position, ...(isFull && { value: null, withheld: given.value }) }
+  yield* executions.setStart(ref, start)
+  yield* executions.places.map.set([...line, position], { id: ref[1], max, isWaiting: isFull })
+  yield* addJob(executions, ref, start)
+  if (onFull === "interrupt") yield* displace(executions, line, max)
+}, Tx.transact)
+
+/**
+ * Begins a run whose payload is withheld. If the execution is admitted, restores the payload, and returns
+ * `true`. Otherwise completes the job, and lets the execution wait again.
+ */
+export const beginIfAdmitted = Effect.fnUntraced(function* (
+  executions: Executions,
+  ref: Ref,
+  job: DJobs.Run<unknown, Store, number>
+) {
+  yield* job.check
+  const start = (yield* executions.entry(ref, "start"))!
+  const [own, restored] = [yield* placeOf(executions, ref, start), withPayload(start)]
+  // An older release has put the interrupt into the inbox.
+  const isInterrupted = yield* executions.isInterrupted(ref)
+  if (own?.[1].isWaiting === false && !isInterrupted) {
+    yield* Effect.all([executions.setStart(ref, restored), admit(executions, [ref[0], own[0][1]])])
+    return true
+  }
+  yield* job.complete()
+  if (isInterrupted) yield* executions.endAsInterrupted(ref, start)
+  // Without a place, an import has left out the lines, or somebody has cleared them.
+  else yield* own ? addJob(executions, ref, start) : enter(executions, ref, restored, { onFull: "wait" })
+  return false
+}, Tx.transact)
+
+/** Interrupts the executions of a key, and returns how many. The last ones come first, so that no end admits one. */
+export const interruptLine = Effect.fnUntraced(function* (executions: Executions, line: Line) {
+  const interruptPage = Effect.fnUntraced(function* (until: number) {
+    const range = { from: [...line, 0], until: [...line, until], reverse: true, limit: pageSize } as const
+    const refs = (yield* executions.places.map.entries(range)).map(([key, { id }]) => ({
+      key,
+      ref: [line[0], id] as const
+    }))
+    const prefetch = ({ ref }: (typeof refs)[number]) =>
+      Effect.all([executions.find(ref), executions.entry(ref, "start"), executions.lineage(ref)], { concurrency: 3 })
+    yield* Effect.forEach(refs, prefetch, { concurrency: "unbounded" })
+    const found = yield* Effect.filter(refs, ({ ref }) => executions.resume(ref, "safe"))
+    return { ids: found.map(({ ref }) => ref[1]), next: refs[pageSize - 1]?.key[2] }
+  }, Tx.transact)
+  const ids: Array<string> = []
+  for (let until: number | undefined = Number.MAX_SAFE_INTEGER; until !== undefined;) {
+    const page: Effect.Success<ReturnType<typeof interruptPage>> = yield* interruptPage(until)
+    ids.push(...page.ids)
+    until = page.next
+  }
+  return ids.toReversed()
+})
+
+const repairAll = Effect.fnUntraced(function* (executions: Executions, workflow: string) {
+  const repairPage = Effect.fnUntraced(function* (cursor: string | undefined) {
+    const { entries, next } = yield* executions.places.map.page({ prefix: [workflow], cursor, limit: pageSize })
+    yield* freeStale(executions, entries)
+    return next
+  }, Tx.transact)
+  for (let cursor = yield* repairPage(undefined); cursor !== undefined;) cursor = yield* repairPage(cursor)
+})
+
+/** Frees the place of an execution that has ended. Returns `false` if it has been removed or started again since. */
+const repairOne = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+  const reads = [executions.results.has(ref), executions.entry(ref, "start")] as const
+  const [hasEnded, start] = yield* Effect.all(reads, { concurrency: 2 })
+  if (hasEnded) yield* leave(executions, ref, start)
+  return hasEnded && start !== undefined
+}, Tx.transact)
+
+/**
+ * Removes the stale places of a workflow, for as long as it runs. It does nothing until the workflow has a place. Then
+ * it checks all places once, and follows the results, of which it ignores those that have freed their places.
+ */
+export const repairLines = Effect.fnUntraced(function* (executions: Executions, workflow: string) {
+  const { places, results } = executions
+  yield* Tx.transact(Effect.flatMap(places.map.first({ prefix: [workflow] }), (it) => Tx.check(Option.isSome(it))))
+  const changes = yield* listen(results.changes())
+  yield* repairAll(executions, workflow)
+  yield* Stream.runForEach(changes, (change) => {
+    if (change._tag === "Gap") return repairAll(executions, workflow)
+    if (change._tag !== "Added" || change.key[0] !== workflow || change.value.position !== undefined) return Effect.void
+    return Effect.flatMap(repairOne(executions, change.key), (isDone) =>
+      isDone ? Effect.void : repairAll(executions, workflow)
+    )
+  })
+}, Effect.scoped)

@@ -1,0 +1,359 @@
+/**
+ * The option `open` of `WeftWorkflow.withScheduling` limits the executions of a key that have not ended. The first word
+ * of an execution's idempotency key is its open key. By default, an execution logs that it begins, waits for the signal
+ * "go", and has a compensation.
+ */
+import { assert } from "@effect/vitest"
+import { Effect, Exit, Stream } from "effect"
+import { Workflow } from "effect/workflow"
+import * as Archive from "../../../../src/admin/archive/Archive.ts"
+import * as Tx from "../../../../src/stm/Tx.ts"
+import * as inspect from "../../../../src/work/workflows/inspect.ts"
+import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
+import { executions, loggedStep, scenario, signal, sleep, step } from "../../../support/workflows/support.ts"
+import { inOrder, inParallel, law, makeOutage, resumeWith, wait3s, type WorkflowCode } from "../laws.ts"
+import { openShop, range, type Scheduling } from "./shop.ts"
+
+type Open = Omit<NonNullable<Scheduling["open"]>, "key">
+
+const usual = (log: Array<string>) => (key: string) =>
+  inOrder(
+    Workflow.withCompensation(loggedStep(log, key), () =>
+      Effect.andThen(sleep("undoing", 10_000), loggedStep(log, `undo ${key}`))
+    ),
+    signal("go")
+  )
+
+const openLines = Effect.fnUntraced(function* (
+  body: (key: string) => WorkflowCode,
+  open: Open | ((key: string) => Open) = {},
+  options?: Parameters<typeof openShop>[2]
+) {
+  const scheduling = (key: string) => ({
+    open: { key: key.split(" ")[0]!, ...(typeof open === "function" ? open(key) : open) }
+  })
+  const shop = yield* openShop(body, scheduling, options)
+  const { app, workflow } = shop
+  const idOf = (key: string) => workflow.executionId({ key })
+  const withId =
+    <A, E, R>(use: (id: string) => Effect.Effect<A, E, R>) =>
+    (key: string) =>
+      Effect.flatMap(idOf(key), use)
+  return {
+    ...shop,
+    withId,
+    startAll: (...keys: Array<string>) => Effect.forEach(keys, shop.start),
+    go: withId((id) => Tx.transact(executions.signal([workflow._tag, id], "go", { value: "go" }))),
+    interrupt: withId((id) => app.call(workflow.interrupt(id))),
+    /** The outcome of each execution, `waits` if it waits for its key, or else its state. */
+    states: (...keys: Array<string>) =>
+      Effect.forEach(keys, (key) =>
+        Effect.map(shop.get(key), (it) => it?.outcome ?? (it?.waitsFor?.[0]?.kind === "key" ? "waits" : it?.state))
+      ),
+    listed: (options: Parameters<typeof WeftWorkflow.list>[1]) =>
+      Effect.map(app.call(Stream.runCollect(WeftWorkflow.list(workflow, options))), (all) =>
+        all.map(({ payload }) => payload._tag === "Some" && payload.value.key)
+      )
+  }
+})
+type Lines = Effect.Success<ReturnType<typeof openLines>>
+
+const found = inspect.of(executions, "Law")
+const places = executions.places.map
+const aMinute = Effect.sleep("1 minute")
+
+law("executions of a full key wait in the order of their starts, and leave nothing behind", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { max: 2 })
+  yield* inOrder(shop.app.work, shop.startMany("a", 5), shop.start("b"), wait3s)
+  assert.sameMembers(log, ["a 0", "a 1", "b"])
+  assert.deepInclude(yield* shop.get("a 2"), { state: "suspended", key: "a", waitsFor: [{ kind: "key", name: "a" }] })
+  yield* inOrder(shop.go("a 1"), wait3s)
+  assert.deepStrictEqual(yield* shop.states("a 0", "a 1", "a 2", "a 3"), ["suspended", "success", "suspended", "waits"])
+  yield* inOrder(...["a 4", "a 3", "a 2", "b"].map(shop.go), wait3s, shop.go("a 0"), wait3s)
+  assert.deepStrictEqual([log.slice(3), yield* places.size], [["a 2", "a 3", "a 4"], 0])
+})
+
+law("a start joins its transaction, and concurrent starts in one get places of their own", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  yield* Effect.flip(Tx.transact(inOrder(shop.start("a undone"), Effect.fail("no"))))
+  assert.strictEqual(yield* places.size, 0)
+  const ids = yield* Effect.forEach(range(20), (i) => shop.workflow.executionId({ key: `a ${i}` }))
+  const scheduling = Effect.succeed({ open: { key: "a", max: 3, onFull: "wait" as const } })
+  const starts = ids.map((id, i) => executions.start(["Law", id], { json: { key: `a ${i}` }, scheduling }))
+  yield* inOrder(Tx.transact(inParallel(...starts)), shop.app.work, wait3s)
+  assert.deepStrictEqual([log.length, yield* places.size], [3, 20])
+})
+
+law("the lowest limit counts, and a higher one admits many at once", function* ({ log }) {
+  const shop = yield* openLines(usual(log), (key) => ({ max: key.includes("low") ? 1 : 300 }))
+  yield* inOrder(shop.app.work, shop.start("a first"), shop.start("a low"), shop.startMany("a", 130), wait3s)
+  assert.deepStrictEqual(log, ["a first"])
+  yield* inOrder(shop.go("a first"), wait3s, shop.startAll("b low", "b second"), wait3s)
+  assert.deepStrictEqual(log, ["a first", "a low", "b low"])
+  yield* inOrder(shop.go("a low"), aMinute)
+  assert.strictEqual(log.length, 133)
+})
+
+/** None of these lets the waiting execution "a 1" run, or costs it its place. */
+const nudges: Record<string, (shop: Lines, id: string) => WorkflowCode> = {
+  "a signal": (shop) => shop.go("a 1"),
+  "a second start": (shop) => shop.start("a 1"),
+  "a resume": ({ app, workflow }, id) => app.call(workflow.resume(id)),
+  "a retry of its job": (_, id) => executions.queue("Law").retry(id),
+  "a start after its job was removed": (shop, id) => inOrder(executions.queue("Law").remove(id), shop.start("a 1")),
+  "a resume after its job was cancelled": ({ app, workflow }, id) =>
+    inOrder(executions.queue("Law").cancel(id), app.call(workflow.resume(id))),
+  "an export and an import": () => {
+    const collections = [executions.queue("Law"), executions.journal, places]
+    return Effect.flatMap(Stream.runCollect(Archive.export(collections)), (lines) =>
+      Stream.runDrain(Archive.import(collections, Stream.fromIterable(lines), { replace: true }))
+    )
+  }
+}
+for (const [what, nudge] of Object.entries(nudges))
+  law(`an execution keeps waiting for its key after ${what}`, function* ({ log }) {
+    const shop = yield* openLines(usual(log))
+    const [worker] = yield* Effect.all([shop.app.work, shop.startMany("a", 3), wait3s])
+    yield* inOrder(worker.stop, shop.withId((id) => nudge(shop, id))("a 1"), shop.app.work, aMinute)
+    assert.deepStrictEqual([log, yield* shop.states("a 1", "a 2")], [["a 0"], ["waits", "waits"]])
+    yield* inOrder(shop.go("a 0"), wait3s)
+    assert.deepStrictEqual(log.slice(0, 2), ["a 0", "a 1"])
+  })
+
+law("a signal does not wake an execution that waits for its key, and is kept for it", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  yield* inOrder(shop.startMany("a", 2), shop.go("a 1"), shop.go("a 0"))
+  assert.deepStrictEqual(yield* shop.states("a 1"), ["waits"])
+  yield* inOrder(shop.app.work, wait3s)
+  assert.deepStrictEqual(yield* shop.states("a 0", "a 1"), ["success", "success"])
+})
+
+law(
+  "an interrupt ends a waiting execution without a worker, and an admitted one after its compensations",
+  function* ({ log }) {
+    const shop = yield* openLines(usual(log))
+    yield* inOrder(shop.startMany("a", 3), shop.interrupt("a 1"))
+    assert.deepStrictEqual(yield* shop.listed({ state: "ended" }), ["a 1"])
+    yield* inOrder(shop.app.work, wait3s, shop.interrupt("a 0"), wait3s)
+    assert.deepStrictEqual(yield* shop.states("a 0", "a 1", "a 2"), ["suspended", "interrupted", "waits"])
+    yield* aMinute
+    assert.deepStrictEqual(log, ["a 0", "undo a 0", "a 2"])
+  }
+)
+
+law("a failed execution keeps its place and blocks its key, until it is ended by force", function* ({ does, log }) {
+  const shop = yield* openLines(
+    (key) => inOrder(does(key), key.includes("bad") ? Effect.fail("no") : signal("go")),
+    (key) => ({ max: key.startsWith("a") ? 1 : 2 }),
+    { halts: true }
+  )
+  yield* inOrder(shop.app.work, shop.startAll("a bad", "a next", "roomy bad", "half bad", "half good"), wait3s)
+  const id = yield* shop.workflow.executionId({ key: "a bad" })
+  assert.deepStrictEqual((yield* inspect.blockedKeys(found, [])).blocked, [{ key: "a", id, state: "failed" }])
+  assert.notInclude(log, "a next")
+  yield* inOrder(inspect.stop(found, id, "abort"), wait3s)
+  assert.deepStrictEqual([log.at(-1), (yield* inspect.blockedKeys(found, [])).blocked], ["a next", []])
+})
+
+law("skip ends a new execution as interrupted, and its key stays known", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { onFull: "skip" })
+  yield* inOrder(shop.app.work, shop.start("a 0"))
+  assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(shop.app.call(shop.workflow.execute({ key: "a 1" })))))
+  yield* inOrder(shop.go("a 0"), wait3s, shop.startAll("a 1", "a 2"), wait3s)
+  assert.deepStrictEqual([log, yield* shop.states("a 1")], [["a 0", "a 2"], ["interrupted"]])
+})
+
+law("interrupt stops the oldest, and the newest starts after its compensations", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { onFull: "interrupt" })
+  yield* inOrder(shop.app.work, shop.start("a 0"), wait3s, shop.start("a 0"), aMinute)
+  assert.deepStrictEqual(log, ["a 0"], "a repeated start interrupts nothing")
+  yield* inOrder(shop.startAll("a 1", "a 2", "a 3", "a 1"), aMinute)
+  assert.deepStrictEqual(log, ["a 0", "undo a 0", "a 3"])
+  assert.deepStrictEqual(yield* shop.listed({ key: "a" }), ["a 3"])
+})
+
+law("interrupt keeps the newest executions, also when the limit falls", function* ({ log }) {
+  const shop = yield* openLines(usual(log), (key) => ({ onFull: "interrupt", max: key === "a low" ? 1 : 3 }))
+  yield* inOrder(shop.app.work, shop.startMany("a", 3), wait3s, shop.startAll("a 3", "a 4"), aMinute)
+  assert.deepStrictEqual(yield* shop.listed({ key: "a" }), ["a 2", "a 3", "a 4"])
+  yield* inOrder(shop.start("a low"), aMinute)
+  assert.deepStrictEqual(yield* shop.listed({ key: "a" }), ["a low"])
+  yield* inOrder(shop.start("a high"), aMinute)
+  assert.deepStrictEqual(yield* shop.listed({ key: "a" }), ["a high"])
+})
+
+law(
+  "if a compensation fails, the key stays blocked, and further starts don't repeat it",
+  function* ({ does, log, note }) {
+    const bank = makeOutage()
+    const refund = () => Effect.orDie(step("refund", inOrder(note("refund"), bank.call)))
+    const body = (key: string) => inOrder(Workflow.withCompensation(does(key), refund), signal("go"))
+    const shop = yield* openLines(body, { onFull: "interrupt" })
+    yield* inOrder(shop.app.work, shop.start("a"), wait3s, shop.start("a 1"), wait3s, shop.start("a 2"), wait3s)
+    assert.deepStrictEqual(
+      [log, yield* shop.states("a", "a 1", "a 2")],
+      [
+        ["a", "refund"],
+        ["failed", "interrupted", "waits"]
+      ]
+    )
+    yield* inOrder(bank.end, shop.app.resume, wait3s)
+    assert.deepStrictEqual(log, ["a", "refund", "refund", "a 2"])
+  }
+)
+
+law("list and interruptAll find the executions of one key", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  const interruptAll = (key: string) => shop.app.call(WeftWorkflow.interruptAll(shop.workflow, { key }))
+  yield* inOrder(shop.startMany("a", 120), shop.startAll("ab 0", "ab 1"), shop.interrupt("ab 1"))
+  const all = range(120).map((i) => `a ${i}`)
+  assert.deepStrictEqual(yield* shop.listed({ key: "a" }), all)
+  assert.deepStrictEqual(yield* shop.listed({ key: "a", state: "ready" }), ["a 0"])
+  yield* inOrder(shop.app.work, wait3s, Effect.flip(Tx.transact(inOrder(interruptAll("a"), Effect.fail("no")))))
+  assert.deepStrictEqual([yield* interruptAll("a"), yield* interruptAll("none")], [120, 0])
+  yield* aMinute
+  assert.sameMembers(log, ["a 0", "ab 0", "undo a 0"])
+  assert.sameMembers(yield* shop.listed({ key: "a", state: "ended" }), all)
+  for (const key of [undefined as never, "k".repeat(201), "\ud800"])
+    assert.strictEqual((yield* Effect.flip(interruptAll(key))).reason._tag, "InvalidInput")
+})
+
+law("an invalid limit starts nothing", function* () {
+  for (const open of [{ key: 1 }, { max: 0 }, { max: 1_001 }, { onFull: "drop" }, { concurrency: 2 }]) {
+    const shop = yield* openLines(() => Effect.void, open as Open)
+    assert.isTrue(Exit.hasDies(yield* Effect.exit(shop.start("a"))), JSON.stringify(open))
+  }
+  assert.deepStrictEqual([yield* executions.journal.size, yield* places.size], [0, 0])
+})
+
+law("executions from before the deploy have no key, and don't count", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  yield* inOrder(shop.app.work, shop.app.start, wait3s, shop.startAll("a", "a 1"), wait3s)
+  assert.deepStrictEqual([log, yield* shop.listed({ key: "a" })], [["a", "a 1"], ["a 1"]])
+})
+
+// Children ------------------------------------------------------------------------------------------------------------
+
+law("the children of a key run one by one, and those that wait end with their parent", function* ({ log }) {
+  const shop = yield* openLines(usual(log), {}, { workflow: "Child" })
+  const parent = yield* scenario(() => inParallel(...range(30).map((i) => shop.workflow.execute({ key: `a ${i}` }))))
+  yield* inOrder(shop.app.work, parent.work, parent.start, wait3s)
+  yield* inOrder(shop.go(log[0]!), wait3s)
+  assert.lengthOf(log, 2)
+  yield* inOrder(parent.interrupt, Effect.exit(parent.result))
+  assert.deepStrictEqual([log.slice(2), yield* places.size], [[`undo ${log[1]}`], 0])
+})
+
+for (const onFull of ["wait", "skip"] as const)
+  law(`a child that starts again joins its line again, with ${onFull}`, function* ({ does, log }) {
+    const outage = makeOutage()
+    const body = (key: string) => (key === "a child" ? inOrder(step("call", outage.call), does(key)) : signal("go"))
+    const shop = yield* openLines(body, { onFull }, { workflow: "Child" })
+    const parent = yield* scenario(() => shop.workflow.execute({ key: "a child" }), { halts: true })
+    yield* inOrder(
+      shop.app.work,
+      parent.work,
+      parent.start,
+      wait3s,
+      shop.start("a other"),
+      outage.end,
+      parent.resume,
+      wait3s
+    )
+    const expected: unknown = onFull === "wait" ? [["waits"], "suspended"] : [["interrupted"], "failed"]
+    assert.deepStrictEqual([yield* shop.states("a child"), yield* parent.state] as unknown, expected)
+    yield* inOrder(shop.go("a other"), wait3s, parent.resume, parent.result)
+    assert.deepStrictEqual([log, yield* places.size], [["a child"], 0])
+  })
+
+law("the parent of a skipped child does not hang", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { onFull: "skip" }, { workflow: "Child" })
+  const parent = yield* scenario(() => Effect.catchDefect(shop.workflow.execute({ key: "a 1" }), Effect.succeed))
+  yield* inOrder(shop.start("a 0"), parent.work)
+  assert.include(yield* parent.result, "was interrupted")
+})
+
+for (const how of ["directly", "through another workflow", "after another caller has started it"])
+  law(`a parent is refused if it awaits a child behind its own place ${how}`, function* ({ does, log }) {
+    const child = Effect.suspend((): WorkflowCode => shop.workflow.execute({ key: "a child" }))
+    const middle = yield* scenario(() => child, { workflow: "Middle" })
+    const first = how.startsWith("through") ? middle.workflow.execute({ key: "a" }) : child
+    const onFull = how.startsWith("after") ? "wait" : "interrupt"
+    const shop: Lines = yield* openLines((key) => (key === "a" ? first : does(key)), { onFull })
+    yield* inOrder(shop.start("a"), how.startsWith("after") ? shop.start("a child") : Effect.void)
+    yield* inOrder(shop.app.work, middle.work, wait3s)
+    const refused = how.startsWith("through") ? middle : shop.app
+    assert.include((yield* refused.job)!.failure, `its key "a" is full, and it would wait for execution ${shop.app.id}`)
+    assert.deepStrictEqual([yield* refused.state, log], ["failed", []])
+    assert.deepStrictEqual(yield* shop.states("a child"), [how.startsWith("after") ? "waits" : undefined])
+  })
+
+law("a parent may await a child of its own key while there is room, and one of another key", function* ({ does, log }) {
+  const children = Effect.suspend((): WorkflowCode =>
+    Effect.forEach(["a 1", "b 1"], (key) => shop.workflow.execute({ key }))
+  )
+  const body = (key: string) => (key === "a" ? children : key === "b 0" ? signal("go") : does(key))
+  const shop: Lines = yield* openLines(body, (key) => ({ max: key.startsWith("a") ? 2 : 1 }))
+  yield* inOrder(shop.startAll("b 0", "a"), shop.app.work, wait3s, shop.go("b 0"), shop.app.result)
+  assert.deepStrictEqual(log, ["a 1", "b 1"])
+})
+
+for (const onFull of ["wait", "skip", "interrupt"] as const)
+  law(`a detached successor waits for its starter, with ${onFull}`, function* ({ does, log }) {
+    const next = Effect.suspend((): WorkflowCode =>
+      shop.workflow.execute({ key: "a 1" }, { discard: true, detached: true })
+    )
+    const shop: Lines = yield* openLines(
+      (key) => inOrder(key === "a" ? inOrder(next, sleep("s", 5_000)) : Effect.void, does(key)),
+      { onFull }
+    )
+    yield* inOrder(shop.start("a"), shop.app.work, aMinute)
+    assert.deepStrictEqual(
+      [log, yield* shop.states("a", "a 1")],
+      [
+        ["a", "a 1"],
+        ["success", "success"]
+      ]
+    )
+  })
+
+// Stale places ---------------------------------------------------------------------------------------------------------
+
+/** Ends an execution as a release without open limits does. `test/releases` has the real one. */
+const endAndKeepPlace = (id: string) =>
+  Tx.transact(executions.end(["Law", id], { value: null }, "success", { at: 0, value: null }))
+
+law("a worker frees a stale place at its start, and when the execution ends", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  const end = shop.withId(endAndKeepPlace)
+  yield* inOrder(Effect.forEach(range(100), (i) => inOrder(shop.start(`${i}`), end(`${i}`))))
+  yield* inOrder(shop.startMany("a", 4), end("a 0"), shop.app.work, wait3s)
+  assert.deepStrictEqual([log, yield* places.size], [["a 1"], 3])
+  yield* inOrder(end("a 1"), wait3s)
+  assert.deepStrictEqual(log, ["a 1", "a 2"])
+  // The removal of the execution begins before the worker sees its end.
+  const endAndRemove = (id: string) =>
+    Tx.transact(inOrder(endAndKeepPlace(id), executions.journal.remove(["Law", id, "start", ""])))
+  yield* inOrder(shop.withId(endAndRemove)("a 2"), wait3s, end("a 3"), wait3s)
+  assert.deepStrictEqual([log, yield* places.size], [["a 1", "a 2", "a 3"], 0])
+})
+
+law("a start frees a stale place without a worker", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { onFull: "skip" })
+  yield* inOrder(shop.start("a 0"), shop.withId(endAndKeepPlace)("a 0"), shop.start("a 1"))
+  yield* inOrder(shop.withId((id) => inOrder(endAndKeepPlace(id), inspect.remove(found, id)))("a 1"), shop.start("a 1"))
+  assert.deepStrictEqual([yield* shop.states("a 1"), yield* places.size], [["ready"], 1])
+})
+
+law("a waiting execution whose place is lost joins its line again at a resume", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  yield* inOrder(shop.startAll("a 0", "a"), shop.app.work, wait3s, places.clear, shop.startAll("a 1", "a 2"))
+  yield* inOrder(resumeWith(shop.app), shop.go("a 0"), wait3s)
+  assert.deepStrictEqual(
+    [log, yield* shop.listed({ key: "a" })],
+    [
+      ["a 0", "a 1"],
+      ["a 1", "a 2", "a"]
+    ]
+  )
+})
