@@ -37,6 +37,7 @@ export const others: Record<string, string> = {
     Collections.layerHandlers Collections.layerRemote Collections.remote Collections.rpcs Coordination.barrier
     Coordination.election Coordination.latch Coordination.make Coordination.modes Coordination.mutex
     Coordination.readWriteLock Coordination.semaphore DBytes.make DCounter.byKey DCounter.make DDoc.make DJobs.make
+    DJobs.cron
     DList.make DMap.indexed DMap.make DPriorityQueue.make DQueue.make DRef.make DSet.make DTopic.make
     FenceVerifier.make FileBackend.layer FileBackend.make InprocBackend.byName InprocBackend.layer InprocBackend.make
     JobThreads.handler Key.StampSchema Live.client Live.clientOf LocalLock.make LocalTupleSpace.make Lock.make
