@@ -49,6 +49,18 @@ describeUnless(withoutHistory(), "jobs of two releases", () => {
     expect(await run(earlier, repeat, "Asia/Tokyo")).toBe(first)
   })
 
+  it("a worker that can't catch up neither stops a schedule that does, nor gives a time two jobs", async (test) => {
+    const store = `${siteOf(test).prefix}main`
+    const bill = (release: Release, hour: number) => run(release, ["bill", store, `${hour}`])
+    await run(current, ["catchUp", store, "0.5"])
+    // The earlier worker ends each postponed job, without waking the schedule.
+    await run(current, ["postpone", store, "2.5"])
+    expect([await bill(earlier, 2.6), await bill(current, 3.5)]).toEqual([1, 2])
+    await run(current, ["postpone", store, "5.5"])
+    // It also adds the job of hour 6, which passes over the hours 4 and 5.
+    expect([await bill(earlier, 5.6), await bill(earlier, 6.5), await bill(current, 7.5)]).toEqual([3, 6, 7])
+  })
+
   it("8045a955e imports a Cron without a zone, which keeps its time", async (test) => {
     const { folder, prefix } = siteOf(test)
     const [main, copy, file] = [`${prefix}main`, `${prefix}copy`, join(folder, "export")]

@@ -10,7 +10,7 @@ import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import type * as DJobs from "@weft/domain/DJobs"
-import { InspectCollections, InspectJobs, toJsonBy } from "@weft/domain/internal"
+import { InspectCollections, InspectJobs, storedCron, toJsonBy } from "@weft/domain/internal"
 import { JobSchemas } from "@weft/domain/internal/client"
 import * as Tx from "@weft/domain/Tx"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
@@ -162,12 +162,17 @@ export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, 
 
 /** The times of a schedule, in words. */
 export const textOfTimes = ({
+  catchUpMillis,
   impliedZone,
   times
-}: Pick<DJobs.JobSchedule<unknown>, "impliedZone" | "times">): string =>
-  typeof times === "number"
-    ? `every ${Duration.format(Duration.millis(times))}`
-    : `${Cron.format(times)} ${Option.match(times.tz, { onSome: DateTime.zoneToString, onNone: () => impliedZone ?? "" })}`.trim()
+}: Pick<DJobs.JobSchedule<unknown>, "catchUpMillis" | "impliedZone" | "times">): string => {
+  const window = catchUpMillis === undefined ? "" : `, catches up ${Duration.format(Duration.millis(catchUpMillis))}`
+  if (typeof times === "number") return `every ${Duration.format(Duration.millis(times))}${window}`
+  const zone = Option.match(times.tz, { onSome: DateTime.zoneToString, onNone: () => impliedZone ?? "" })
+  // The text of a `Cron` with both fields of days reads as if one of them were enough.
+  const needsBoth = times.days.size > 0 && times.weekdays.size > 0 && storedCron(times).and
+  return `${`${Cron.format(times)} ${zone}`.trim()}${needsBoth ? ", if both day fields match" : ""}${window}`
+}
 
 export const schedulesOf = ({ handle, toJson }: Queue, after: string | undefined): Read<Responses.Schedules> =>
   Effect.map(handle.schedules({ after, limit: pageRows + 1 }), (found) => ({

@@ -164,6 +164,16 @@ const problemCases: Record<string, readonly [plant: ReadonlyArray<Any>, line: Re
     ],
     /^backups, schedule "nightly": has skipped 1 time · Job "nightly@.*" has run for 1d .* pid/
   ],
+  "a job of a schedule that catches up hangs": [
+    [
+      runThenWait(backups.repeat("nightly", "1 day", "all", { catchUp: "7 days" }), "49 hours"),
+      running(
+        backups.worker(() => Effect.never, { grace: 0 }),
+        "3 hours"
+      )
+    ],
+    /^backups, schedule "nightly": is \d.* behind · Job "nightly@.*" has run for /
+  ],
   "a schedule has no worker": [[runThenWait(nightly, "33 hours")], /^backups, schedule "nightly": was due 9h ago/],
   "a queue has no consumer": [[runThenWait(uploads.offer(1))], /^uploads: items are 9h late · Nothing is taking/],
   "a queue has lost its consumer, while offers continue": [

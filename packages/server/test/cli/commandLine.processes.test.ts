@@ -191,11 +191,12 @@ describe("the command line", () => {
   it("sets and lists schedules", async () => {
     const start = ["--start", "2100-01-01T00:00Z"]
     await run("job", "repeat", "mails", "daily", "0 7 * * *", "a", "--zone", "Europe/Berlin", ...start)
-    await run("job", "repeat", "mails", "often", "5 minutes", "b", ...start)
+    await run("job", "repeat", "mails", "often", "5 minutes", "b", "--catch-up", "7 days", ...start)
     expect((await run("job", "repeat", "mails", "wrong", "soon", "c")).errors).toContain("neither an interval nor")
+    expect((await run("job", "repeat", "mails", "wrong", "0 0 L * *", "c")).errors).toContain("`L`")
     expect((await run("job", "schedules", "mails", "--json")).printed.split("\n")).toEqual([
       '{"id":"daily","times":"0 7 * * * Europe/Berlin","next":"2100-01-01T06:00:00.000Z","skipped":0,"value":"a"}',
-      '{"id":"often","times":"every 5m","next":"2100-01-01T00:00:00.000Z","skipped":0,"value":"b"}'
+      '{"id":"often","times":"every 5m, catches up 7d","next":"2100-01-01T00:00:00.000Z","skipped":0,"value":"b"}'
     ])
     expect((await run("job", "remove", "mails", "daily", "often")).exitCode).toBe(0)
   })

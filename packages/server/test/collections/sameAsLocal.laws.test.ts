@@ -198,6 +198,7 @@ const kinds: Readonly<Record<string, Kind>> = {
       ["add", 1, { id: "c", at: 1_000, onDuplicate: "replace" }],
       ["add", 1, { id: "d", delay: 1_000, onDuplicate: "debounce", maxWait: 500, startWithin: 1_000 }],
       ["repeat", "r", 60_000, 1, { start: 1_000, end: 100_000 }],
+      ["repeat", "c", 60_000, 1, { start: "2131-01-01", catchUp: "7 days" }],
       ["change", "b", { delay: 2_000, priority: 1 }],
       ["change", "b", { at: 1_000 }],
       ["cancel", "a"],

@@ -21,6 +21,7 @@ import { StoredFailure } from "../../work/jobs/stored/outputs/FailureLog.ts"
 import { Output } from "../../work/jobs/stored/outputs/outputCodec.ts"
 import { Death, OnDeadQueue } from "../../work/jobs/stored/states/OnDeadQueue.ts"
 import { childKey, StoredChild } from "../../work/jobs/stored/states/flows.ts"
+import { nextTimeOf } from "../../work/jobs/stored/states/schedules.ts"
 import { StoredSchedule, StoredSet, withoutImpliedZone } from "../../work/jobs/stored/times/StoredSchedule.ts"
 import { Controls } from "../../work/jobs/types/ControlTypes.ts"
 import { JobRef, StoredGroup } from "../../work/jobs/types/JobSchemas.ts"
@@ -87,7 +88,7 @@ const metadata = {
   notifiedParents: jobLinks
 } satisfies Record<Exclude<keyof JobMetadata, OtherFields>, Schema.Constraint>
 
-type OtherFields = "ended" | "finished" | "postponed" | "session" | "state" | "valueBytes"
+type OtherFields = "backlog" | "wakesSchedule" | "ended" | "finished" | "postponed" | "session" | "state" | "valueBytes"
 
 /** An active job is exported as waiting, so it comes right before the waiting jobs. */
 const listsInExportOrder = [
@@ -230,7 +231,10 @@ const lineOfCell = (
   const { state, ...rest } = metadata.state === "active" ? withoutCurrentRun(metadata) : metadata
   // The format has no field for an implied zone. The importing store finds it by the next time (`withZoneAt`).
   const schedule = rest.schedule && withoutImpliedZone(rest.schedule)
-  return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined({ ...rest, schedule }) }
+  // A schedule with a backlog is exported as due, and finds out again whether it must wait.
+  const woken = { ready: nextTimeOf(metadata), backlog: undefined }
+  const fields = { ...rest, schedule, wakesSchedule: undefined, ...(schedule && woken) }
+  return { id, state, ...(value === undefined ? {} : { value }), ...withoutUndefined(fields) }
 }
 
 /** Returns the function that finds the cell of a line. */

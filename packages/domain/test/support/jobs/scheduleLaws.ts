@@ -84,6 +84,58 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "with `catchUp`, each missed occurrence within the window gets one job, oldest first",
+    run: Effect.forEach(["skip", "allow"] as const, (overlap, i) =>
+      Effect.gen(function* () {
+        const jobs = make(`law-catch-up-${overlap}`)
+        const origin = 100_000 * i
+        yield* TestClock.setTime(origin)
+        yield* jobs.repeat("tick", "1 second", 1, { overlap, catchUp: 3_500 })
+        yield* goTo(jobs, origin + 6_500)
+        const { catchUpMillis, skipped } = yield* only(jobs)
+        const { waiting } = yield* jobs.counts
+        assert.deepEqual([catchUpMillis, skipped, waiting], [3_500, 2, overlap === "skip" ? 1 : 4])
+        assert.deepEqual(
+          yield* timesRun(jobs),
+          [3_000, 4_000, 5_000, 6_000].map((time) => origin + time)
+        )
+        assert.equal((yield* only(jobs)).nextMillis, origin + 7_000)
+      })
+    )
+  },
+  {
+    name: "a schedule that catches up continues however its job ends, and keeps its backlog if it is set again or exported",
+    run: Effect.gen(function* () {
+      const jobs = make("law-backlog")
+      const set = jobs.repeat("tick", "1 second", 1, { catchUp: "1 hour", end: 7_000 })
+      const last = Effect.map(Effect.andThen(goTo(jobs, 9_500), only(jobs)), ({ lastJob }) => lastJob!)
+      yield* set
+      yield* jobs.cancel(yield* last)
+      yield* jobs.remove(yield* last)
+      yield* Effect.andThen(failNext(jobs), set)
+      // The failing job keeps its backoff until the schedule's next time in the future.
+      yield* expectStates(jobs, { [yield* last]: "delayed" })
+      assert.equal((yield* only(jobs)).nextMillis, 4_000)
+      yield* jobs.retry(yield* last)
+      const rest = [3_000, 4_000, 5_000, 6_000, 7_000]
+      const text = yield* exportText([jobs])
+      const imported = Effect.all([importText([jobs], text), timesRun(jobs)])
+      assert.deepEqual((yield* inNewStore(imported))[1], rest)
+      assert.deepEqual([yield* timesRun(jobs), yield* jobs.schedules()], [rest, []])
+    })
+  },
+  {
+    name: "a failing job holds up a schedule that catches up only until its next occurrence",
+    run: Effect.gen(function* () {
+      const jobs = make("law-backlog-fails")
+      yield* jobs.repeat("tick", "1 second", 1, { catchUp: "1 hour" })
+      yield* Effect.andThen(goTo(jobs, 2_500), failNext(jobs))
+      yield* Effect.andThen(goTo(jobs, 3_000), failNext(jobs))
+      yield* expectStates(jobs, { "tick@1970-01-01T00:00:01.000Z": "dead" })
+      assert.deepEqual(yield* timesRun(jobs), [2_000, 3_000])
+    })
+  },
+  {
     name: "a declared schedule ends when a new set lacks it, also after an export, and other schedules stay",
     run: Effect.gen(function* () {
       const jobs = make("law-declared")
@@ -182,7 +234,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
       for (const interval of [0, 0.5, Number.POSITIVE_INFINITY])
         yield* expectRefusal(jobs.repeat("a", interval, 1), "InvalidInput", /interval/)
       // As a caller without types would.
-      yield* expectRefusal(jobs.repeat("a", "0 7 * * *" as "1 second", 1), "InvalidInput", /Cron\.parseUnsafe/)
+      yield* expectRefusal(jobs.repeat("a", "0 7 * * *" as "1 second", 1), "InvalidInput", /DJobs\.cron/)
       yield* expectRefusal(jobs.repeat("a", 1, 1, { start: "soon" }), "InvalidInput", /\bsoon\b/)
       yield* expectRefusal(jobs.repeat("a", 1, 1, { start: 2, end: 1 }), "InvalidInput", /before it starts/)
     })

@@ -83,6 +83,75 @@ describe("times without a job", () => {
   })
 })
 
+describe("catchUp", () => {
+  const hourly = Cron.parseUnsafe("0 * * * *", "UTC")
+  const upTo = (count: number, from = 0) => Array.from({ length: count }, (_, i) => from + i)
+
+  it.each([
+    { overlap: "skip", times: hourly },
+    { overlap: "allow", times: "1 hour" }
+  ] as const)("logs only the times before its window (%#)", async ({ overlap, times }) => {
+    const { logs, result } = await outage(times, 399.5 * hour, { overlap, catchUp: 300 * hour })
+    expect(result.jobs).toEqual(upTo(300, 100))
+    expect(logs).toEqual([expect.stringMatching(/missed 100 times .* `catchUp`/)])
+  })
+
+  it("keeps to `startWithin`", async () => {
+    const { result } = await outage("1 hour", 9.5 * hour, { catchUp: "1 day", startWithin: "2 hours" })
+    expect(result.jobs).toEqual([8, 9])
+  })
+
+  /** Leaves a schedule with a job for hour 0 and a backlog up to hour 4, calls `change`, and starts a worker. */
+  const withBacklog = (times: Cron.Cron | number, change: (start: number) => Effect.Effect<unknown, unknown, Store>) =>
+    play(
+      Effect.gen(function* () {
+        const now = yield* Clock.currentTimeMillis
+        const start = (Math.floor(now / hour) + 1) * hour
+        yield* bills.repeat("a", times, null, { catchUp: "1 day", start })
+        yield* Effect.sleep(start + 4.25 * hour - now)
+        yield* Effect.all([bills.add(null, { priority: -1 }), bills.process(() => Effect.void)])
+        yield* change(start)
+        return (yield* work(500)).map((time) => (time - start) / hour)
+      })
+    )
+  const set = (times: Cron.Cron | number, start: number) => bills.repeat("a", times, null, { catchUp: "1 day", start })
+
+  it.each([
+    ["other times", hour, (start: number) => set(hour / 2, start), [0], 4],
+    ["an interval with another start", hour, (start: number) => set(hour, start + hour / 2), [0], 4],
+    ["a Cron with a later start", hourly, (start: number) => set(hourly, start + 2.5 * hour), [0, 3, 4], 2]
+  ])("drops and logs the times that a schedule no longer has: %s", async (_, times, change, jobs, missed) => {
+    const { logs, result } = await withBacklog(times, change)
+    expect(result).toEqual(jobs)
+    expect(logs).toEqual([expect.stringMatching(new RegExp(`missed ${missed} times .* other times`))])
+  })
+
+  it("keeps its backlog when the schedule is run by hand", async () => {
+    const byHand = Effect.all([bills.removeAll("waiting"), bills.retry("a")])
+    const { logs, result } = await withBacklog(hour, () => byHand)
+    expect([result.map(Math.floor), logs]).toEqual([[4, 1, 2, 3, 4], []])
+  })
+
+  it("ends with a bulk removal of its job and its schedule", async () => {
+    const remove = Effect.andThen(bills.removeAll({ state: ["waiting", "delayed"] }), bills.remove("a"))
+    const isEmpty = Effect.map(bills.counts, (counts) => expect(Object.values(counts).filter(Boolean)).toEqual([]))
+    expect((await withBacklog(hour, () => Effect.andThen(remove, isEmpty))).result).toEqual([])
+  })
+
+  it("adds a long backlog in pages", async () => {
+    const { result } = await play(
+      Effect.gen(function* () {
+        yield* bills.repeat("a", "1 second", null, { catchUp: "1 day", overlap: "allow" })
+        yield* Effect.sleep("1 hour")
+        yield* bills.process(() => Effect.void)
+        return (yield* bills.list("waiting", { limit: 1_000 })).length
+      })
+    )
+    expect(result).toBeGreaterThan(30)
+    expect(result).toBeLessThan(300)
+  })
+})
+
 it("a Cron that is stored without a zone continues in the zone that has computed its next time", () => {
   const schedule = { times: storedCron(Cron.parseUnsafe("0 9 * * *")), overlap: "skip" } as const
   const here = timeAfter(schedule, Date.parse("2031-01-06T00:00Z"))!

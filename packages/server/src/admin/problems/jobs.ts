@@ -200,18 +200,24 @@ const checkSchedule = Effect.fnUntraced(function* (facts: JobFacts, { id, metada
       detail: "Check that a worker is running"
     })
   const runMillis = usualRun(past.of("queue", queue.name, metadata.name)) ?? 0
-  if (skipped === 0 || !isLate(nowMillis - last, waitMillis + runMillis)) return undefined
+  const { backlog } = metadata
+  if ((skipped === 0 && backlog === undefined) || !isLate(nowMillis - last, waitMillis + runMillis)) return undefined
   // After an outage, the times were missed before the job started.
   const active = activeJobOfSchedule(facts, id)
   const job = active && isLate(nowMillis - active.metadata.started!, runMillis) ? active : undefined
+  // A schedule that catches up is behind for a good reason, as long as its jobs end.
+  if (skipped === 0 && job === undefined) return undefined
   const detail = job
     ? `Job ${JSON.stringify(job.id)} has run for ${minutes(nowMillis - job.metadata.started!)} in ${yield* processOf(facts, job)}. If it is stuck, cancel it and give the schedule a timeout`
     : "Its last job had not finished, or no worker ran in time"
-  return overdue(`has skipped ${plural(skipped, "time")}`, {
-    level: job ? "error" : "warning",
-    list: job && "active",
-    detail
-  })
+  return overdue(
+    skipped === 0 ? `is ${minutes(nowMillis - backlog!.next)} behind` : `has skipped ${plural(skipped, "time")}`,
+    {
+      level: job ? "error" : "warning",
+      list: job && "active",
+      detail
+    }
+  )
 })
 
 /**

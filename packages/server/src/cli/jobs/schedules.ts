@@ -2,14 +2,14 @@
  * The commands `weft job repeat` and `weft job schedules`. They set a schedule, which adds jobs at given times, and
  * list the schedules of a queue.
  */
-import * as Cron from "effect/Cron"
+import type * as Cron from "effect/Cron"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
-import * as Result from "effect/Result"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import { DJobs } from "@weft/domain"
 import { JobSchemas } from "@weft/domain/internal/client"
 import { millisOfText } from "@weft/domain/internal/durations"
 import { invalidInput } from "@weft/domain/internal/errors"
@@ -17,7 +17,7 @@ import { dateOf } from "../../admin/columns.ts"
 import { textOfTimes } from "../../admin/jobs.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, target } from "../common.ts"
-import { limit, optional, printPage, reveal, withDefault } from "../flags.ts"
+import { duration, limit, optional, printPage, reveal, withDefault } from "../flags.ts"
 import { type Row } from "../output.ts"
 
 const timesOf = (text: string, givenZone: Option.Option<string>) => {
@@ -28,13 +28,13 @@ const timesOf = (text: string, givenZone: Option.Option<string>) => {
       invalidInput("An interval has no --zone. Nothing was done. For a time of day, use a cron expression")
     )
   if (isInterval) return Effect.succeed<Cron.Cron | Duration.Input>(millis)
-  const zone = Option.getOrElse(givenZone, () => "UTC")
-  return Effect.fromResult(
-    Result.mapError(Cron.parse(text, zone), ({ message }) =>
-      invalidInput(
-        `${JSON.stringify(text)} is neither an interval nor a cron expression in ${zone}: ${message}. Nothing was done`
-      )
+  if (!/[@*]|\s.*\s/.test(text))
+    return Effect.fail(
+      invalidInput(`${JSON.stringify(text)} is neither an interval nor a cron expression. Nothing was done`)
     )
+  return DJobs.cron(
+    text,
+    Option.getOrElse(givenZone, () => "UTC")
   )
 }
 
@@ -47,7 +47,7 @@ export const repeat = Command.make(
     ...target,
     name,
     id: Argument.String("id"),
-    times: Argument.String("times").pipe(Argument.withDescription("Such as `0 7 * * *` or `5 minutes`")),
+    times: Argument.String("times").pipe(Argument.withDescription("Such as `0 7 * * *`, `@daily` or `5 minutes`")),
     value: Argument.String("value").pipe(Argument.withDescription("JSON, or a string")),
     zone: optional(Flag.String("zone"), "The time zone of a cron expression. Default: UTC"),
     start: date("start", "The earliest time, such as 2030-01-31T07:00Z"),
@@ -56,12 +56,18 @@ export const repeat = Command.make(
       Flag.Literals("overlap", JobSchemas.Overlap.literals),
       "skip",
       "Whether to skip a run while the previous job is unfinished"
-    )
+    ),
+    catchUp: duration("catch-up", "Each missed time gets its job, unless it is longer ago than this, such as `7 days`")
   },
-  Effect.fnUntraced(function* ({ end, id, name, overlap, start, times, value, zone }) {
+  Effect.fnUntraced(function* ({ catchUp, end, id, name, overlap, start, times, value, zone }) {
     const { handle, value: schema } = yield* Effect.flatMap(open(name, "DJobs"), writable)
     const job: unknown = yield* fromText("value", schema, value)
-    yield* handle.repeat(id, yield* timesOf(times, zone), job, { start, end, overlap })
+    yield* handle.repeat(id, yield* timesOf(times, zone), job, {
+      start,
+      end,
+      overlap,
+      catchUp: Option.getOrUndefined(catchUp)
+    })
   }, inStore)
 ).pipe(Command.withDescription("Sets a schedule, which adds a job each time it is due. `remove` deletes it"))
 

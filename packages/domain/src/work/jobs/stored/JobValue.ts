@@ -90,6 +90,13 @@ export interface JobMetadata {
   /** Set if the handler has postponed the job. When the run ends, the job is delayed until this time. */
   readonly postponed?: number | undefined
   readonly schedule?: StoredSchedule | undefined
+  /**
+   * Only set on a schedule that catches up, and waits for the end of its job for the time `last`. `next` is the oldest
+   * time without a job. `ready` is then its first time in the future.
+   */
+  readonly backlog?: { readonly next: number; readonly last: number } | undefined
+  /** Set if the job's schedule may be waiting for the job's end (`backlog`). */
+  readonly wakesSchedule?: boolean | undefined
   /** The time for which a schedule has added this job. */
   readonly scheduled?: number | undefined
   /** Set if the next time of the job's schedule has come. The job is dead if it fails or crashes again. */

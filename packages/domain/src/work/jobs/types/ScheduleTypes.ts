@@ -20,6 +20,11 @@ export interface RepeatOptions extends JobOptions {
   readonly end?: DateTime.DateTime.Input | undefined
   /** What happens if the previous job is not done yet. Default: `skip`. */
   readonly overlap?: Overlap | undefined
+  /**
+   * Gives each missed time its job, oldest first, unless that time is longer ago than this. With `overlap: "skip"`,
+   * these jobs run one by one. Default: of the times that an outage has missed, only the oldest gets a job.
+   */
+  readonly catchUp?: Duration.Input | undefined
 }
 
 /** A schedule for `declareSchedules`, with the arguments of `repeat`. */
@@ -50,9 +55,11 @@ export interface JobSchedule<out A> {
   readonly endMillis: number | undefined
   /** What the schedule does when it is due and its last job is not done. */
   readonly overlap: Overlap
+  /** The `catchUp` option, in milliseconds. */
+  readonly catchUpMillis?: number | undefined
   /** The priority of its jobs. A lower number starts first. */
   readonly priority: number
-  /** When its next job is due, in milliseconds since 1970. */
+  /** The time of its next job, in milliseconds since 1970. It is in the past while the schedule catches up. */
   readonly nextMillis: number
   /** The id of its last job, which may be gone. */
   readonly lastJob: string | undefined

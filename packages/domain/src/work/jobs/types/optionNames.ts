@@ -54,6 +54,6 @@ export const jobOptionNames = {
   keepResult: true
 }
 
-export const scheduleOptionNames = { ...ofEachJob, times: true, start: true, end: true, overlap: true }
+export const scheduleOptionNames = { ...ofEachJob, times: true, start: true, end: true, overlap: true, catchUp: true }
 
 export const changeOptionNames = { at: true, delay: true, priority: true }

@@ -4,13 +4,15 @@
  */
 import * as Effect from "effect/Effect"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
-import { isDone, type JobCells } from "../JobCells.ts"
+import { isDone, JobCells } from "../JobCells.ts"
 import type { Given, StoredJob } from "../JobKeys.ts"
 import type { JobMetadata } from "../JobValue.ts"
 import { scheduledMetadata } from "../newJob.ts"
 import {
   maxCountedTimes,
   scheduledId,
+  scheduleOfJob,
+  type StoredSchedule,
   timeAfter,
   timesBetween,
   unlessEnded,
@@ -28,21 +30,28 @@ interface States extends JobCells {
 }
 
 /**
- * A schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
+ * Without `catchUp`, a schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
  * milliseconds. All older missed times together give one job.
  */
 const maxLateMillis = 60_000
 
 /**
- * Handles a schedule that is due. Adds its job, or skips this time if its previous job is not done or the new job
- * would miss its deadline. Then delays the schedule until its next time, or deletes it if there is none. Returns
- * whether it has changed the previous job, by ending it or by giving it a last attempt.
+ * Handles a schedule that is due: adds jobs, or skips times. Then delays the schedule until its next time, or deletes
+ * it if there is none. Returns whether it has changed the previous job.
  */
-export const runSchedule = (tx: TxView, cells: States, job: StoredJob): boolean => {
+export const runSchedule = (tx: TxView, cells: States, due: StoredJob, pageSize: number): boolean => {
+  const job = wake(tx, cells, due)
+  const hasEndedLast = endExpiredLast(tx, cells, job)
+  const hasChangedLast =
+    job.metadata.schedule!.catchUp === undefined ? addOrSkip(tx, cells, job) : catchUp(tx, cells, job, pageSize)
+  return hasEndedLast || hasChangedLast
+}
+
+/** Adds the job that is due, unless the previous job is not done or the new job would miss its deadline. */
+const addOrSkip = (tx: TxView, cells: States, job: StoredJob): boolean => {
   const { ready } = job.metadata
   const { stored: before, timed } = withZoneAt(job.metadata.schedule!, ready)
   const oldest = tx.nowMillis() - (before.startWithin ?? Number.POSITIVE_INFINITY)
-  const hasEndedLast = endExpiredLast(tx, cells, job)
   const mustWait = ready >= oldest && isBusy(tx, cells, job)
   const failing = mustWait ? giveLastAttempt(tx, cells, lastOf(job)!) : undefined
   const isSkipped = ready < oldest || (mustWait && failing === undefined)
@@ -50,28 +59,114 @@ export const runSchedule = (tx: TxView, cells: States, job: StoredJob): boolean 
   const caughtUp = Math.max(ready, tx.nowMillis() - (before.overlap === "skip" ? 0 : maxLateMillis))
   // If this time was too long ago, a later one that was missed may still be within its deadline.
   const after = ready < oldest ? Math.ceil(oldest) - 1 : caughtUp
-  const passed = timesBetween(timed, ready, after)
-  const missed = passed + (isSkipped ? 1 : 0)
+  const why = isSkipped && mustWait ? "its last job is not done" : "no worker was there in time"
+  const missed = countMissed(tx, cells.name, job.id, timed, isSkipped ? ready : timeAfter(timed, ready), after, why)
   const schedule = isSkipped
     ? { ...before, skipped: (before.skipped ?? 0) + missed }
     : { ...before, last: ready, skipped: missed || undefined }
-  if (missed > 0) {
-    const isCut = typeof timed.times !== "number" && passed === maxCountedTimes
-    const count = `${isCut ? "at least " : ""}${missed} ${missed === 1 ? "time" : "times"}`
-    const why = isSkipped && mustWait ? "its last job is not done" : "no worker was there in time"
-    warnOfMissed(tx, cells.name, job.id, count, isSkipped ? ready : timeAfter(timed, ready)!, why)
-  }
   const next = unlessEnded(timed, timeAfter(timed, after))
   if (next === undefined) cells.delete(tx, job)
   else cells.move(tx, job, { ...job.metadata, ready: next, schedule })
-  return hasEndedLast || failing !== undefined
+  return failing !== undefined
 }
 
-/** The schedule's next job resets `skipped`, so only the log keeps the loss. */
-const warnOfMissed = (tx: TxView, queue: string, id: string, count: string, first: number, why: string): void => {
+/**
+ * Adds the jobs of the oldest times within the window of `catchUp`: a page of them, or one if they must not overlap.
+ *
+ * In that case the schedule then waits for the end of that job (`wakeAfter`). It is also due at its next time in the
+ * future. That gives a failing job its last attempt, and repairs a wake-up that an earlier release has left out.
+ */
+const catchUp = (tx: TxView, cells: States, job: StoredJob, pageSize: number): boolean => {
+  const [now, { ready }] = [tx.nowMillis(), job.metadata]
+  const { stored: before, timed } = withZoneAt(job.metadata.schedule!, ready)
+  const windowMillis = Math.min(before.catchUp!, before.startWithin ?? Number.POSITIVE_INFINITY)
+  const after = Math.max(ready, Math.ceil(now - windowMillis)) - 1
+  const why = "they are older than its `catchUp` or `startWithin` allows"
+  const missed = countMissed(tx, cells.name, job.id, timed, ready, after, why)
+  const following = (time: number) => unlessEnded(timed, timeAfter(timed, time))
+  let next = following(after)
+  const isDue = next !== undefined && next <= now
+  const mustWait = isDue && isBusy(tx, cells, job)
+  // A job has until the first time after it was added, however old its own time is.
+  const isOverdue = ({ added }: JobMetadata) => (timeAfter(timed, added) ?? now) <= now
+  const failing = mustWait ? giveLastAttempt(tx, cells, lastOf(job)!, isOverdue) : undefined
+  const count = before.overlap === "allow" ? pageSize : Number(!mustWait || failing !== undefined)
+  const times: Array<number> = []
+  for (; next !== undefined && next <= now && times.length < count; next = following(next)) times.push(next)
+  JobCells.prefetchJobs(
+    tx,
+    times.map((time) => [cells, scheduledId(job.id, time)])
+  )
+  for (const time of times) addScheduled(tx, cells, job, time, failing)
+  const skipped = (times.length === 0 ? (before.skipped ?? 0) : 0) + missed
+  const schedule = { ...before, last: times.at(-1) ?? before.last, skipped: skipped || undefined }
+  if (next === undefined) cells.delete(tx, job)
+  else if (before.overlap === "allow" || next > now) cells.move(tx, job, { ...job.metadata, ready: next, schedule })
+  else {
+    const backlog = { next, last: schedule.last! }
+    cells.move(tx, job, { ...job.metadata, ready: timeAfter(timed, now) ?? now + 1, backlog, schedule })
+  }
+  return failing !== undefined || (mustWait && askForWakeUp(tx, cells, lastOf(job)!))
+}
+
+/** A job from before `catchUp` was set, or from an import, lacks `wakesSchedule`. Returns whether this has set it. */
+const askForWakeUp = (tx: TxView, cells: States, id: string): boolean => {
+  const last = cells.getJob(tx, id, false)
+  if (last === undefined || last.metadata.wakesSchedule === true) return false
+  cells.replace(tx, last, { ...last, metadata: { ...last.metadata, wakesSchedule: true } })
+  return true
+}
+
+/**
+ * Returns the time of a schedule's next job. An earlier release knows no `backlog`, and may have added a job for a
+ * later time. The schedule then continues from there, so that no time gets two jobs.
+ */
+export const nextTimeOf = ({ backlog, ready, schedule }: JobMetadata): number =>
+  backlog !== undefined && backlog.last === schedule!.last ? backlog.next : ready
+
+/** Makes a schedule with a backlog due. Returns the schedule as it is stored afterwards. */
+const wake = (tx: TxView, cells: States, job: StoredJob): StoredJob => {
+  const { backlog, schedule, state } = job.metadata
+  if (backlog === undefined || state !== "delayed") return job
+  const ready = nextTimeOf(job.metadata)
+  if (ready !== backlog.next) {
+    const why = "a worker of an earlier release, which can't catch up, has passed them"
+    countMissed(tx, cells.name, job.id, schedule!, backlog.next, schedule!.last! - 1, why)
+  }
+  const woken = { id: job.id, value: job.value, metadata: { ...job.metadata, ready, backlog: undefined } }
+  cells.replace(tx, job, woken)
+  return woken
+}
+
+/** Called when a job with `wakesSchedule` has ended or was removed. */
+export const wakeAfter = (tx: TxView, cells: States, id: string): void => {
+  const schedule = cells.getJob(tx, scheduleOfJob(id), false)
+  if (schedule !== undefined) wake(tx, cells, schedule)
+}
+
+const maxCountOf = ({ times }: StoredSchedule): number => (typeof times === "number" ? Infinity : maxCountedTimes)
+
+/**
+ * Counts the time `first` and the later ones up to `until`, which get no job, and warns of them. The schedule's next job resets
+ * `skipped`, so only the log keeps the loss.
+ */
+export const countMissed = (
+  tx: TxView,
+  queue: string,
+  id: string,
+  schedule: StoredSchedule,
+  first: number | undefined,
+  until: number,
+  why: string
+): number => {
+  if (first === undefined || first > Math.min(until, schedule.end ?? until)) return 0
+  const missed = Math.min(1 + timesBetween(schedule, first, until), maxCountOf(schedule))
+  const isCut = missed === maxCountOf(schedule)
+  const count = `${isCut ? "at least " : ""}${missed} ${missed === 1 ? "time" : "times"}`
   const message = `Job queue ${JSON.stringify(queue)}: schedule ${JSON.stringify(id)} has missed ${count} from ${new Date(first).toISOString()} on, because ${why}. A missed time gets no job`
   const effect = Effect.annotateLogs(Effect.logWarning(message), { queue, schedule: id })
   tx.onCommit({ effect, allowsRequeue: true })
+  return missed
 }
 
 /**
@@ -99,13 +194,19 @@ const endExpired = (tx: TxView, cells: States, id: string): boolean => {
 /**
  * A job that keeps failing would make its schedule skip times for as long as it is retried. So when the schedule is
  * due again, such a job gets one last attempt, without its backoff. Returns it as a child, so that the schedule's new
- * job waits for it. Returns `undefined` if the job has never failed.
+ * job waits for it. Returns `undefined` if the job has never failed, or is not overdue.
  */
-const giveLastAttempt = (tx: TxView, cells: States, id: string): Flows.Children | undefined => {
+const giveLastAttempt = (
+  tx: TxView,
+  cells: States,
+  id: string,
+  isOverdue?: (metadata: JobMetadata) => boolean
+): Flows.Children | undefined => {
   // Read the job's entry only if it has a first failure. A worker may be rewriting that entry all the time, so the
   // read is likely to conflict.
   const last = tx.get(cells.failures.keyOf(id, 1)) && cells.getJob(tx, id, false)
-  if (last === undefined || (last.metadata.parents?.length ?? 0) >= Flows.maxParents) return undefined
+  if (last === undefined || isOverdue?.(last.metadata) === false) return undefined
+  if ((last.metadata.parents?.length ?? 0) >= Flows.maxParents) return undefined
   const metadata = { ...last.metadata, isLastAttempt: true }
   if (metadata.state === "delayed") cells.move(tx, last, { ...metadata, state: "waiting", ready: tx.nowMillis() })
   else cells.replace(tx, last, { ...last, metadata })
@@ -144,7 +245,8 @@ const addScheduled = (tx: TxView, cells: States, schedule: StoredJob, ready: num
 }
 
 /** Implements `retry` of a schedule: adds a job for the time `ready`. The schedule's next time stays as it is. */
-export const runNow = (tx: TxView, cells: States, job: StoredJob, ready: number): void => {
+export const runNow = (tx: TxView, cells: States, given: StoredJob, ready: number): void => {
+  const job = wake(tx, cells, given)
   endExpiredLast(tx, cells, job)
   const wasBusy = isBusy(tx, cells, job)
   addScheduled(tx, cells, job, ready)

@@ -81,12 +81,16 @@ const withUrgent = (tx: TxView, cells: JobCells, head: ReadonlyArray<StoredJob>)
   return [...keys.flatMap((key) => cells.jobWithKey(tx, key) ?? []), ...rest].slice(0, head.length)
 }
 
-/** Returns up to `max` due jobs, and whether more may be due. With `skipsSchedules`, it leaves schedules out. */
+/**
+ * Returns up to `max` due jobs, and whether more may be due. `pageSize` is the number of jobs that each schedule among
+ * them may add. With `skipsSchedules`, it leaves schedules out.
+ */
 export const dueJobs = (tx: TxView, cells: JobCells, max: number, skipsSchedules: boolean) => {
   const { isMore, jobs: head } = cells.listUntil(tx, "delayed", tx.nowMillis(), max)
   const sorted = isMore ? withUrgent(tx, cells, head) : head
   const all = skipsSchedules ? sorted.filter(({ metadata }) => metadata.schedule === undefined) : sorted
   let bytes = 0
   const end = all.findIndex((job, i) => (bytes += growthOf(cells, job)) > maxGrowthBytes && i > 0)
-  return end < 0 ? { jobs: all, isMore } : { jobs: all.slice(0, end), isMore: true }
+  if (end >= 0) return { jobs: all.slice(0, end), isMore: true, pageSize: 1 }
+  return { jobs: all, isMore, pageSize: Math.max(1, Math.floor(Math.min(maxGrowthBytes / bytes, max / all.length))) }
 }
