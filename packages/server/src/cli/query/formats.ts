@@ -81,16 +81,27 @@ export const asJson: Format = (headings) => {
   return (rows) => rows.map((row) => `{${row.map(fieldOf).join(",")}}`)
 }
 
+/** A spreadsheet runs a field that begins like this as a formula, even if it is quoted. */
+const formulaStart = /^(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/
+
+const isText = (cell: Cell, isJson: boolean): boolean =>
+  cell instanceof Uint8Array || (typeof cell === "string" && !(isJson && /^-[\d.]+(?:e[+-]?\d+)?$/i.test(cell)))
+
 /** Formats one CSV field. NULL becomes an empty field, and an empty string becomes `""`, so that the two differ. */
-const csvOf = (cell: Cell): string => {
-  const text = cell === null ? undefined : plainText(cell)
-  return text !== undefined && /^$|[",\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : (text ?? "")
+const csvOf = (cell: Cell, isJson: boolean): string => {
+  if (cell === null) return ""
+  const plain = plainText(cell)
+  const text = isText(cell, isJson) && formulaStart.test(plain) ? `'${plain}` : plain
+  // Some spreadsheets also split at semicolons and tabs, and a formula could follow.
+  return /^$|[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
 }
 
 export const asCsv: Format = (headings) => {
-  let header: Rows = [uniqueNames(headings)]
+  let header = [uniqueNames(headings).map((name) => csvOf(name, false))]
   return (rows) => {
-    const lines = [...header, ...rows].map((row) => row.map(csvOf).join(","))
+    const lines = [...header, ...rows.map((row) => row.map((cell, i) => csvOf(cell, headings[i]!.isJson)))].map(
+      (fields) => fields.join(",")
+    )
     header = []
     return lines
   }
