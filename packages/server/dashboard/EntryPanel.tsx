@@ -1,7 +1,7 @@
 /** One entry of a map on the dashboard, with a form to edit it. */
-import type * as Schema from "effect/Schema"
+import * as Result from "effect/Result"
 import { useState } from "preact/hooks"
-import type { Entry, Section } from "../src/protocol/operators/AdminResponses.ts"
+import { type Entry, isShownPlain, type Section } from "../src/protocol/operators/AdminResponses.ts"
 import { hasMask, isMask } from "@weft/domain/core/values/Secrets"
 import { call } from "./client.ts"
 import { indented, isRecord, isTime, text, time } from "./format.ts"
@@ -22,30 +22,20 @@ interface Draft {
   readonly json?: string
 }
 
-/** A string is typed without quotes, unless a browser would lose its carriage returns. All else is JSON. */
-const isPlain = (value: unknown): value is string => typeof value === "string" && !value.includes("\r")
+const isProse = (value: unknown): boolean => isShownPlain(value) && (value.includes("\n") || value.length > 100)
 
-const isProse = (value: unknown): boolean => isPlain(value) && (value.includes("\n") || value.length > 100)
+const textOf = (value: unknown): string => (isShownPlain(value) ? value : JSON.stringify(value))
 
-const textOf = (value: unknown): string => (isPlain(value) ? value : JSON.stringify(value))
+const isJson = (typed: string): boolean => Result.isSuccess(Result.try(() => JSON.parse(typed)))
 
-const parse = (what: string, typed: string): Schema.Json => {
-  const digits = typed.replaceAll(/"(?:[^"\\]|\\.)*"/g, "").match(/(?<![\d.])\d{16,}(?![\d.e])/gi)
-  if (digits?.some((each) => BigInt(each) !== BigInt(Number(each))) === true)
-    throw new RangeError(`${what} has a number that would be rounded. Nothing was saved.`)
-  try {
-    return JSON.parse(typed)
-  } catch {
-    throw new SyntaxError(`${what} is not valid JSON: strings and names need double quotes. Nothing was saved.`)
-  }
-}
-
-/** Throws if something that must be JSON is none. */
-const valueOf = ({ base: { value }, fields, json }: Draft): Schema.Json => {
-  if (json !== undefined) return parse("The value", json)
-  if (!isRecord(value)) return value
-  const typed = [...fields].map(([name, each]) => [name, isPlain(value[name]) ? each : parse(`“${name}”`, each)])
-  return { ...value, ...Object.fromEntries(typed) }
+/** Joins the texts of the fields. Parsing them would round a long number, which the server must see to refuse it. */
+const jsonTextOf = ({ fields }: Draft, stored: ReadonlyArray<readonly [string, unknown]>): string => {
+  const lines = stored.map(([name, field]) => {
+    const typed = fields.get(name)
+    const isTypedAsJson = typed !== undefined && (typed === "null" || !isShownPlain(field)) && isJson(typed)
+    return `  ${JSON.stringify(name)}: ${isTypedAsJson ? typed : JSON.stringify(typed ?? field, undefined, 2).replaceAll("\n", "\n  ")}`
+  })
+  return `{\n${lines.join(",\n")}\n}`
 }
 
 const dateIn = ({ timeFields }: Entry, name: string, value: unknown): string | undefined => {
@@ -97,19 +87,20 @@ const Editor = ({ address, entry }: { readonly address: Address; readonly entry:
       .catch((error: Error) => setProblem(error.message))
   }
   const save = attempt(async () => {
-    // The fields that were not touched must keep their secrets. If the entry has changed since, `version` refuses the edit.
-    const whole = isHidden ? await call((admin) => admin["Admin.entry"]({ ...address, reveal: true })) : {}
-    if (whole.problem !== undefined) return setProblem(whole.problem)
-    const base = whole.value?.version === version ? whole.value : draft.base
-    const edit = { ...address, version, value: valueOf({ ...draft, base }) }
+    // Only the server has the Schema, which gives the text its meaning.
+    const edit = {
+      ...address,
+      version,
+      ...(draft.json === undefined ? { fields: [...draft.fields] } : { text: draft.json })
+    }
     const result = await call((admin) => admin["Admin.edit"](edit))
     setProblem(result.problem)
     if (result.problem !== undefined) return
     setDraft(undefined)
     notify({ text: "Saved.", tone: "good" })
   })
-  const toJson = attempt(() => setDraft({ ...draft, json: JSON.stringify(valueOf(draft), undefined, 2) }))
   const fields = draft.json === undefined && isRecord(value) && !isMask(value) ? Object.entries(value) : []
+  const toJson = attempt(() => setDraft({ ...draft, json: jsonTextOf(draft, fields) }))
   return (
     <form class="editor" onSubmit={save}>
       {fields.map(([name, field]) => (

@@ -227,8 +227,9 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
         ? entry
         : { ...entry, readOnly: "You have read-only permission" }
     }),
-    "Admin.edit": ({ collection, id, value, version }) =>
-      Effect.flatMap(map(collection, "write"), (found) => editEntry(found, id, version, value)),
+    "Admin.edit": ({ collection, ...edit }) =>
+      // The fields that were not typed keep their secrets. No response has them.
+      Effect.flatMap(map(collection, "write"), (found) => editEntry(found, edit)).pipe(revealIf(true)),
     "Admin.subscriptions": ({ collection }) =>
       Effect.flatMap(Effect.flatMap(openAny(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
     "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),

@@ -5,9 +5,11 @@
  * JSON lacks is an object: `{"bigint":"7"}`, `{"bytes":"00ff"}` or `{"number":"Infinity"}`.
  */
 import * as Option from "effect/Option"
+import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
 import { pathSteps, shellWord } from "@weft/domain/internal"
+import { parseJson, reader } from "../text/TypedText.ts"
 
 /** A table would escape a control character, and hide a space at the end. */
 const isPlainName = (part: unknown): boolean =>
@@ -29,19 +31,20 @@ const Tagged = Schema.Union([
   Schema.Struct({ bytes: Schema.Uint8ArrayFromHex })
 ])
 
+const [steps, tagged] = [reader(Schema.Array(Schema.Json)), reader(Tagged)]
+
 /** Throws for an object that stands for no part. */
 const fromJson = (json: unknown): Part => {
   if (Array.isArray(json)) return json.map(fromJson)
   // The cast is right, because JSON has no other values.
   if (typeof json !== "object" || json === null) return json as Part
-  return Object.values(Schema.decodeUnknownSync(Tagged)(json))[0]!
+  return Object.values(Result.getOrThrow(tagged.read(json)))[0]!
 }
 
 /** Returns `None` for a text that begins like a JSON array, but is not a path. */
 export const parseLockPath: (text: string) => Option.Option<ReadonlyArray<Part>> = Option.liftThrowable(
   (text: string) =>
-    // The cast is right, because JSON that begins with a bracket is an array.
-    /^\s*\[/.test(text) ? (JSON.parse(text) as ReadonlyArray<unknown>).map(fromJson) : pathSteps(text)
+    /^\s*\[/.test(text) ? Result.getOrThrow(steps.read(parseJson(text))).map(fromJson) : pathSteps(text)
 )
 
 /** `/reports --tree files`, for a shell. Without `=`, a name that begins with a dash would be taken for a flag. */

@@ -7,7 +7,6 @@
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
@@ -20,6 +19,7 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { Bounds, Part } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminResponses.ts"
+import * as TypedText from "../text/TypedText.ts"
 import { truncateJson, fieldsBy, fromId, shapeOf, withDates } from "./columns.ts"
 import { type AnySchema, ownOf } from "./maps.ts"
 import { Reveal, secretShapesOf } from "./secrets.ts"
@@ -27,35 +27,30 @@ import type { EntryOf, Read } from "./Viewer.ts"
 
 type StoredMap = EntryOf<"DMap">
 
-const parse = (text: string): unknown =>
-  Result.getOrElse(
-    Result.try(() => JSON.parse(text)),
-    () => text
-  )
+/** The input for the first parts of a tuple: a JSON array of them, or else the first alone. */
+const partsOf = (text: string): ReadonlyArray<unknown> => {
+  const given = TypedText.parseJson(text)
+  // An empty array is not used as the prefix, because it would match every key.
+  return Array.isArray(given) && given.length > 0 ? given : [TypedText.argument(text)]
+}
 
 /**
  * Turns a search text into the bounds of a read. The text is a prefix for keys that are strings, the first parts for
- * keys that are tuples, and the whole key for all others. Returns `undefined` if no key of this Schema can match.
+ * keys that are tuples, and the whole key for all others. Fails with the reason why no key of this Schema can match.
  */
-const boundsOf = (schema: AnySchema, text: string, context: SchemaContext): Bounds<any> | undefined => {
-  if (text === "") return {}
+const boundsOf = (schema: AnySchema, text: string, context: SchemaContext): Result.Result<Bounds<any>, string> => {
+  if (text === "") return Result.succeed({})
   const { ast } = schema
-  if (SchemaAST.isString(ast) && ast.encoding === undefined) return { prefix: text }
-  const decode = (each: Schema.Constraint, json: unknown) =>
-    Exit.getSuccess(runSchema(Schema.decodeUnknownEffect(JsonCodec.of(each))(json), context))
-  const decodeText = (each: Schema.Constraint) => Option.orElse(decode(each, parse(text)), () => decode(each, text))
-  if (SchemaAST.isArrays(ast)) {
-    const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
-    const given = parse(text)
-    // An empty array is not used as the prefix, because it would match every key.
-    const parts = Option.all(
-      Array.isArray(given) && given.length > 0
-        ? given.map((part, i) => decode(partAt(i), part))
-        : [decodeText(partAt(0))]
-    )
-    return Option.getOrUndefined(Option.map(parts, (prefix) => ({ prefix })))
+  if (SchemaAST.isString(ast) && ast.encoding === undefined) return Result.succeed({ prefix: text })
+  const read = (each: AnySchema, input: unknown): Result.Result<unknown, string> => {
+    const json = TypedText.reader(each).toJson(input)
+    if (Result.isFailure(json)) return Result.fail(json.failure.message)
+    const key = Exit.getSuccess(runSchema(Schema.decodeUnknownEffect(JsonCodec.of(each))(json.success), context))
+    return Result.fromOption(key, () => "The text does not match their Schema")
   }
-  return Option.getOrUndefined(Option.map(decodeText(schema), (key) => ({ equals: key })))
+  if (!SchemaAST.isArrays(ast)) return Result.map(read(schema, TypedText.argument(text)), (equals) => ({ equals }))
+  const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
+  return Result.map(Result.all(partsOf(text).map((part, i) => read(partAt(i), part))), (prefix) => ({ prefix }))
 }
 
 export interface Found {
@@ -69,6 +64,8 @@ export interface FoundPage {
   readonly found: ReadonlyArray<Found>
   readonly next: string | undefined
   readonly warning?: string | undefined
+  /** Why the text of a search is no key of this order. */
+  readonly refusal?: string | undefined
 }
 
 interface Position {
@@ -234,8 +231,12 @@ export const orderOf = ({ entry, indexes, orders }: OrderedMap, by: By): Effect.
  */
 export const pageIn = (order: Order, text: string, position: Position): Read<FoundPage> =>
   Effect.withFiber(({ context }): Read<FoundPage> => {
-    const bounds = order.needsSecrets ? undefined : boundsOf(order.key, text, context)
-    return bounds === undefined ? Effect.succeed({ found: [], next: undefined }) : order.read(bounds, position)
+    const empty = { found: [], next: undefined }
+    if (order.needsSecrets) return Effect.succeed(empty)
+    return Result.match(boundsOf(order.key, text, context), {
+      onSuccess: (bounds) => order.read(bounds, position),
+      onFailure: (why) => Effect.succeed({ ...empty, refusal: `The keys were not searched. ${why}.` })
+    })
   })
 
 /** Returns a function that gives the JSON of a key as people see it. */
@@ -264,6 +265,6 @@ export const listEntries = (stored: StoredMap, { by = "key", cursor, reverse, se
   Effect.gen(function* () {
     const map = yield* withOrders(stored)
     const order = yield* orderOf(map, by)
-    const { found, next, warning } = yield* pageIn(order, search, { cursor, reverse })
+    const { found, next, refusal, warning = refusal } = yield* pageIn(order, search, { cursor, reverse })
     return { rows: rowsOf(map, found), next, indexes: map.indexes, needsSecrets: order.needsSecrets, warning }
   })

@@ -6,6 +6,7 @@
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import type { SchemaContext } from "@weft/domain/internal/client"
 import * as Secrets from "@weft/domain/core/values/Secrets"
@@ -15,7 +16,8 @@ import { Description, InspectMaps, JsonCodec, toJsonIn } from "@weft/domain/inte
 import type { Part } from "@weft/domain/Key"
 import { invalidInput } from "@weft/domain/internal/errors"
 import * as Tx from "@weft/domain/Tx"
-import type { Entry } from "../protocol/operators/AdminResponses.ts"
+import { type Entry, isShownPlain } from "../protocol/operators/AdminResponses.ts"
+import * as TypedText from "../text/TypedText.ts"
 import { fromId, timeFieldsOf } from "./columns.ts"
 import { asShown, secretShapesOf } from "./secrets.ts"
 import { type EntryOf, type Read } from "./Viewer.ts"
@@ -90,20 +92,41 @@ export const entryOf = (stored: StoredMap, id: string): Read<Entry | null> =>
     return { value, version: found.version, timeFields: timeFieldsOf(entry), readOnly }
   })
 
+interface Edit {
+  readonly id: string
+  readonly version: number
+  readonly value?: Schema.Json
+  readonly text?: string
+  readonly fields?: ReadonlyArray<readonly [name: string, text: string]>
+}
+
+/** Returns the input of `TypedText` that an edit makes of the stored JSON. */
+const inputOf = ({ fields = [], text, value }: Edit, stored: unknown): unknown => {
+  if (value !== undefined) return value
+  if (text !== undefined) return TypedText.parseJson(text)
+  if (!Predicate.isObject(stored)) return new TypedText.Refusal("The value has no fields")
+  const typed = fields.map(([name, each]) => [name, TypedText.formField(each, isShownPlain(stored[name]))])
+  return { ...stored, ...Object.fromEntries(typed) }
+}
+
 /** Replaces the value that had `version`. The checks and the write are one transaction. The entry keeps its expiry time. */
-export const editEntry = (stored: StoredMap, id: string, version: number, json: Schema.Json): Read<void> =>
+export const editEntry = (stored: StoredMap, edit: Edit): Read<void> =>
   Effect.gen(function* () {
-    const { entry, found, key, readOnly } = yield* withEntry(stored, id)
+    const { entry, found, key, own, readOnly } = yield* withEntry(stored, edit.id)
     if (readOnly !== undefined) return yield* invalidInput(`Nothing was saved. ${readOnly}`)
-    if (found?.version !== version) {
+    if (found?.version !== edit.version) {
       const what = found === undefined ? "removed" : "changed"
       return yield* invalidInput(`The entry was ${what} since you opened it. Nothing was saved. Reload it`)
     }
-    if (Secrets.hasMask(json))
+    const before = entry.toJson(own === undefined ? found.value : yield* own.encode(found.value))
+    const input = inputOf(edit, before)
+    if (Secrets.hasMask(input))
       return yield* invalidInput("The value has a mask in place of a secret. Nothing was saved. Show the secrets first")
-    const decoded = Schema.decodeEffect(JsonCodec.of(entry.value!))(json, { onExcessProperty: "error" })
-    const value = yield* Effect.mapError(decoded, ({ message }) =>
-      invalidInput(`The value does not match its Schema: ${message}. Nothing was saved`)
+    const value = yield* Effect.fromResult(TypedText.reader(entry.value!).toJson(input)).pipe(
+      Effect.flatMap((json) => Schema.decodeEffect(JsonCodec.of(entry.value!))(json, { onExcessProperty: "error" })),
+      Effect.mapError(({ message }) =>
+        invalidInput(`The value does not match its Schema: ${message}. Nothing was saved`)
+      )
     )
     yield* entry.handle.modify(key, () => value)
   }).pipe(Tx.transactWith({ label: "edit in the dashboard" }))

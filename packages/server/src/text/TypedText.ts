@@ -8,6 +8,7 @@
  *   is optional, else `null` or `None` if the Schema has that, else an empty string, else refused. A string keeps its
  *   spaces, and everything else is trimmed. A value with parts is JSON in its cell.
  * - `parseJson(text)`: JSON with all its digits. If it is not JSON, reading it gives the refusal.
+ * - `argument(text)` and `formField(text, wasString)`: text that may be either, from a command line or an editor.
  * - A plain object or an array of inputs. So a row is `{ name: new Cell(…), joined: new Cell(…) }`, and you may take a
  *   field out of parsed JSON and give it to another reader.
  *
@@ -30,14 +31,15 @@ import type * as SchemaAST from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
 import { converterOf, isOptional } from "./converters.ts"
 import { decoderOf } from "./decoder.ts"
-import { Cell, parseJson, tooDeep } from "./input.ts"
+import { tooDeep } from "./input.ts"
 import { jsonNodeOf, membersOf, someOf, typeTagOf } from "./layers.ts"
 import { Notation } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 
 export { isTimeZone } from "./dates.ts"
 export type { Conventions } from "./Notation.ts"
-export { Cell, Notation, parseJson, Refusal }
+export { argument, Cell, formField, parseJson } from "./input.ts"
+export { Notation, Refusal }
 
 export interface Field {
   /** As in the JSON of the value. */
@@ -55,8 +57,6 @@ export interface Reader<A> {
   read(input: unknown, notation?: Notation): Result.Result<A, Refusal>
   /** Returns the JSON for `JsonCodec.of(schema)`, which has yet to check it. For a Schema that waits or has services. */
   toJson(input: unknown, notation?: Notation): Result.Result<Schema.Json, Refusal>
-  /** Reads an argument of a command: as JSON, or as a string or a cell if JSON gives no value of the Schema's type. */
-  readArgument(text: string): Result.Result<A, Refusal>
 }
 
 const structsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.Objects> => {
@@ -94,17 +94,6 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>): Reader<A> => {
     fields: fieldsOf(codec.ast),
     observe: (input, notation = new Notation()) => void convert(input, notation, true),
     read,
-    toJson,
-    readArgument: (text) => {
-      const parsed = parseJson(text)
-      const asJson = read(parsed)
-      if (Result.isSuccess(asJson) || !asJson.failure.isMismatch) return asJson
-      // JSON with a type tag that does not match is a mistake, and no plain string.
-      if (!(parsed instanceof Refusal) && text.includes('"$weft"')) return asJson
-      const asString = read(text)
-      if (Result.isSuccess(asString)) return asString
-      const asCell = read(new Cell(text))
-      return Result.isSuccess(asCell) || !/^\s*["{[]/.test(text) ? asCell : asJson
-    }
+    toJson
   }
 }

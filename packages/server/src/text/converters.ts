@@ -2,13 +2,12 @@
  * Compiles a node of a `JsonCodec` to a function that converts typed input to its JSON. That JSON has only spellings
  * which Effect's codecs read exactly. The codec still checks the result.
  */
-import { memoize } from "effect/Function"
-import * as Result from "effect/Result"
+import { constTrue, memoize } from "effect/Function"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
-import { decoderOf } from "./decoder.ts"
-import { Cell, type Convert, isObject, LongNumber, parseJson, type Reading, readingOf } from "./input.ts"
-import { hasLayer, jsonNodeOf, literalsOf, membersOf, someOf, typeTagKey, typeTagOf } from "./layers.ts"
+import { acceptorOf } from "./decoder.ts"
+import { Cell, type Convert, isObject, LongNumber, parseJson, type Reading, readingOf, Readings } from "./input.ts"
+import { hasLayer, jsonNodeOf, layersOf, literalsOf, membersOf, someOf, typeTagKey, typeTagOf } from "./layers.ts"
 import { toNumber } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
 import { duration, isText, mismatch, scalarOf } from "./scalars.ts"
@@ -22,12 +21,30 @@ export const converterOf = memoize((ast: AST): Convert => {
 })
 
 const compile = (ast: AST): Convert => {
-  const convert = scalarOf(ast) ?? compositeOf(ast)
+  const [one, accepts] = [scalarOf(ast) ?? compositeOf(ast), acceptorOf(ast)]
+  const convert: Convert = (input, reading) =>
+    input instanceof Readings ? firstReading(input, (each) => one(each, reading), accepts) : one(input, reading)
   if (!hasLayer(ast, "Redacted")) return convert
   return (input, reading) => {
     const json = convert(input, reading)
     return json instanceof Refusal ? json.withoutText() : json
   }
+}
+
+/** A bad spelling of the right type ends the search: a rounded number must not become a string. */
+const firstReading = (
+  { inputs, likeliest }: Readings,
+  convert: (input: unknown) => unknown,
+  accepts: (json: unknown) => boolean
+): unknown => {
+  const all: Array<unknown> = []
+  for (const input of inputs) {
+    const json = input instanceof Refusal ? input : convert(input)
+    if (json instanceof Refusal ? !json.isMismatch : accepts(json)) return json
+    all.push(json)
+  }
+  // The codec says which check has failed.
+  return all.find((json) => !(json instanceof Refusal)) ?? all[likeliest]
 }
 
 const compositeOf = (ast: AST): Convert => {
@@ -82,6 +99,7 @@ const integerInTag = converterOf(Schema.toCodecJson(Schema.BigInt).ast)
 
 /** For `Schema.Json` and `Schema.Unknown`. A cell is a number or a boolean only if JSON would spell it just so. */
 const untyped: Convert = (input, reading) => {
+  if (input instanceof Readings) return firstReading(input, (each) => untyped(each, reading), constTrue)
   if (input instanceof LongNumber) return toNumber(input.text, false)
   if (input instanceof Cell) {
     const parsed = /^\s*[{[]|^(?:true|false|null)$/.test(input.text) ? parseJson(input.text) : undefined
@@ -135,10 +153,10 @@ const struct = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Con
     convertFields(input as object, (name, value) => {
       const field = fields.get(name)
       if (field !== undefined) return field.isOptional && isEmpty(value) ? absent : field.convert(value, reading)
-      // A table of several kinds of rows leaves the columns of the other kinds empty.
-      if (isEmpty(value)) return absent
       const entry = entries.find(({ hasKey }) => hasKey(name)) ?? entries[0]
-      return entry === undefined ? unknownField : entry.convert(value, reading)
+      if (entry !== undefined) return entry.convert(value, reading)
+      // A table of several kinds of rows leaves the columns of the other kinds empty.
+      return isEmpty(value) ? absent : unknownField
     })
   const escaped = tagged("literal", convert)
   return (input, reading) => {
@@ -168,16 +186,26 @@ interface Member {
   /** Whether an object has the literal fields, such as `_tag`, by which a struct differs from the other members. */
   readonly fits: (input: unknown, reading: Reading) => boolean
   readonly isText: boolean
+  readonly isUndefined: boolean
   /** Members are tried in this order. */
   readonly rank: number
   readonly isTagged: boolean
+}
+
+/**
+ * JSON without a type tag or `Some` belongs to a member that needs neither. A cell with `1` is a number rather than
+ * `true`. `null` is first, because it is the cheapest to rule out.
+ */
+const rankOf = (ast: AST): number => {
+  if (typeTagOf(ast) !== undefined) return 3
+  const { _tag } = jsonNodeOf(ast)
+  return _tag === "Boolean" || someOf(ast) !== undefined ? 2 : _tag === "Null" ? 0 : 1
 }
 
 const memberOf = (ast: AST): Member => {
   const tag = typeTagOf(ast)
   const json = jsonNodeOf(tag?.value ?? ast)
   const literals = json._tag === "Objects" ? json.propertySignatures.filter(({ type }) => literalsOf(type)) : []
-  const decode = decoderOf(Schema.make<Schema.Codec<unknown, unknown>>(ast))
   const fits = (input: unknown, reading: Reading) =>
     !isObject(input) ||
     literals.every(({ name, type }) => {
@@ -186,17 +214,17 @@ const memberOf = (ast: AST): Member => {
     })
   return {
     convert: converterOf(ast),
-    accepts: (converted) => Result.isSuccess(decode(converted)),
+    accepts: acceptorOf(ast),
     fits,
     isText: isText(ast) || json._tag === "Unknown",
-    // JSON without a type tag belongs to a member without one. A cell with `1` is a number rather than `true`.
-    rank: tag !== undefined ? 3 : json._tag === "Boolean" ? 2 : json._tag === "Null" ? 0 : 1,
+    rank: rankOf(ast),
+    isUndefined: layersOf(ast)[0]!.ast._tag === "Undefined",
     isTagged: tag !== undefined
   }
 }
 
 /** The refusal of the member that was most likely meant. */
-const likeliest = (refusals: ReadonlyArray<Refusal>): Refusal => {
+const likeliestOf = (refusals: ReadonlyArray<Refusal>): Refusal => {
   const specific = refusals.find(({ isMismatch }) => !isMismatch) ?? refusals.find(({ path }) => path.length > 0)
   const expected = new Set(refusals.map(({ reason }) => reason.replace(/^Expected /, "")))
   return specific ?? mismatch([...expected].join(" or "))
@@ -219,16 +247,19 @@ const firstOf = (members: ReadonlyArray<Member>, input: unknown, reading: Readin
     else if (unaccepted === absent) unaccepted = json
   }
   // The codec says which check has failed. But it must not get text that a member has refused, and it would misread.
-  return unaccepted === absent || refusals.some(({ isMismatch }) => !isMismatch) ? likeliest(refusals) : unaccepted
+  return unaccepted === absent || refusals.some(({ isMismatch }) => !isMismatch) ? likeliestOf(refusals) : unaccepted
 }
+
+/** A failure of `JSON.parse` takes ten times as long as reading a cell. */
+const mayBeJson = /^\s*[{[]|^(?:true|false|null|-?\d[\d.e+-]*)$/
 
 /**
  * In a union with a string, a cell is something else only if JSON spells that just so. So `7` is a number and `null` is
  * null, but `007`, `TRUE` and `Null` stay as they are.
  */
 const besideText = (members: ReadonlyArray<Member>, cell: Cell, reading: Reading): unknown => {
-  const others = members.filter((member) => !member.isText)
-  const input = isEmpty(cell) ? null : parseJson(cell.text)
+  const others = members.filter((member) => !member.isText && !member.isUndefined)
+  const input = isEmpty(cell) ? null : mayBeJson.test(cell.text) ? parseJson(cell.text) : cell.text
   const isSpelled = typeof input === "object" ? !(input instanceof LongNumber) : JSON.stringify(input) === cell.text
   if (isSpelled && typeof input !== "string" && !(input instanceof Refusal)) {
     const untagged = isObject(input) || Array.isArray(input) ? others : others.filter((each) => !each.isTagged)
@@ -243,7 +274,11 @@ const union = (ast: SchemaAST.Union): Convert => {
     .map(memberOf)
     .toSorted((one, other) => one.rank - other.rank)
   const hasText = members.some((member) => member.isText)
-  const convert = parsing((input, reading) => firstOf(members, input, reading))
+  // The JSON of a member is never another spelling of a different one: beside a `Duration`, "8s" is a string.
+  const isExact = (input: unknown, reading: Reading) =>
+    typeof input !== "object" &&
+    members.some(({ accepts, convert }) => convert(input, reading) === input && accepts(input))
+  const convert = parsing((input, reading) => (isExact(input, reading) ? input : firstOf(members, input, reading)))
   return (input, reading) =>
     hasText && input instanceof Cell ? besideText(members, input, reading) : convert(input, reading)
 }

@@ -4,6 +4,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import type * as SchemaAST from "effect/SchemaAST"
 import * as SchemaIssue from "effect/SchemaIssue"
 import { FastParser } from "@weft/domain/internal"
 import { Refusal } from "./Refusal.ts"
@@ -17,6 +18,15 @@ const refusalOf = (cause: Cause.Cause<Schema.SchemaError>): Refusal => {
   const { message, path = [] } = format(error.issue).issues[0]!
   const steps = path.map((step) => (typeof step === "number" ? step : String(step)))
   return new Refusal(message, { path: steps, isMismatch: true })
+}
+
+/** Gives the Schema the benefit of the doubt if it can't answer here, because it waits or needs a service. */
+export const acceptorOf = (ast: SchemaAST.AST): ((json: unknown) => boolean) => {
+  const decode = decoderOf(Schema.make<Schema.Codec<unknown, unknown>>(ast))
+  return (json) => {
+    const decoded = decode(json)
+    return Result.isSuccess(decoded) || !decoded.failure.isMismatch
+  }
 }
 
 export const decoderOf = <A>(codec: Schema.Codec<A, unknown>): ((json: unknown) => Result.Result<A, Refusal>) => {

@@ -14,6 +14,18 @@ export class Cell {
   }
 }
 
+/** Several readings of one text. The first that gives a value of the Schema counts. */
+export class Readings {
+  readonly inputs: ReadonlyArray<unknown>
+  /** The index of the input whose refusal explains best why none does. */
+  readonly likeliest: number
+
+  constructor(inputs: ReadonlyArray<unknown>, likeliest: number) {
+    this.inputs = inputs
+    this.likeliest = likeliest
+  }
+}
+
 /** A number of a JSON text that may have more digits than JavaScript keeps. */
 export class LongNumber {
   readonly text: string
@@ -31,18 +43,47 @@ const keepDigits = (_: string, value: unknown, context?: { readonly source?: str
 
 export const tooDeep: Refusal = new Refusal("The value is nested too deeply")
 
+/** Code that walks a value recurses. No value that a store accepts has JSON of this depth. */
+const maxDepth = 1024
+
+const isTooDeep = (text: string): boolean => {
+  let [depth, isInString] = [0, false]
+  for (let i = 0; i < text.length && depth <= maxDepth; i++) {
+    const character = text[i]
+    if (character === "\\") i++
+    else if (character === '"') isInString = !isInString
+    else if (!isInString && (character === "[" || character === "{")) depth++
+    else if (!isInString && (character === "]" || character === "}")) depth--
+  }
+  return depth > maxDepth
+}
+
 /** Parses JSON without rounding its numbers. Returns an input, or a `Refusal`. */
 export const parseJson = (text: string): unknown => {
+  if (text.length > maxDepth && isTooDeep(text)) return tooDeep
   try {
     // A reviver makes parsing several times slower.
     return mayBeRounded.test(text) ? JSON.parse(text, keepDigits) : JSON.parse(text)
   } catch (error) {
-    if (error instanceof RangeError) return tooDeep
     // The error's own message may quote the text, and a secret in it.
     const position = /at position (\d+)/.exec(String(error))?.[1]
     const where = position === undefined ? "" : ` at character ${Number(position) + 1}`
     return new Refusal(`It is not valid JSON${where}: names and text need double quotes`, { isMismatch: true })
   }
+}
+
+/** An argument of a command is JSON, or else a string, or else a cell. So `5` is a number, unless only a string fits. */
+export const argument = (text: string): unknown => {
+  const json = parseJson(text)
+  // JSON with a type tag that does not match is a mistake, and no plain string.
+  if (!(json instanceof Refusal) && text.includes('"$weft"')) return json
+  return new Readings([json, text, new Cell(text)], /^\s*["{[]/.test(text) ? 0 : 2)
+}
+
+/** A field of a form. One that showed a string without quotes stays a string if it can, unless it is empty or `null`. */
+export const formField = (text: string, wasString: boolean): unknown => {
+  if (text.trim() === "" || text === "null") return new Cell(text)
+  return wasString ? new Readings([text, new Cell(text)], 1) : argument(text)
 }
 
 export const isObject = (input: unknown): input is Readonly<Record<string, unknown>> =>

@@ -4,6 +4,8 @@ import type { Decimal } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 
 const plainInteger = /^-?\d+$/
+/** The usual fraction, which can't be mistaken for thousands. This only saves time. */
+const plainFraction = /^-?\d+\.(?:\d\d?|\d{4,})$/
 const signed = /^([+\-−]?)([\d.,'’ \u00a0\u202f\u2009]+)([eE][+-]?\d+)?$/
 
 /** Digits in groups of three, or in the Indian groups of two, and then a fraction. */
@@ -50,6 +52,10 @@ const digitsOf = (text: string, body: string, isWhole: boolean, reading: Reading
 /** Returns the number as JavaScript spells it, with all its digits. */
 export const readDecimal = (text: string, isWhole: boolean, reading: Reading): string | Refusal => {
   if (plainInteger.test(text)) return text
+  if (plainFraction.test(text) && reading.notation.given.decimal !== "comma") {
+    if (reading.isObserving) reading.notation.decimals.add("point")
+    return text
+  }
   const [, sign, body, exponent = ""] = signed.exec(text) ?? []
   // Nobody separates thousands before an exponent.
   const mantissa = exponent !== "" && /^\d[.,]\d+$/.test(body!) ? `${body}0000` : body

@@ -68,8 +68,11 @@ const numberAsText: Convert = (input, reading) => {
   return then(anyNumber(cell, reading), String)
 }
 
+/** `Date` reads such a text exactly, if it is valid. Formatting it anew would double the time. */
+const isoInUtc = /^\d{4}-\d\d-\d\d(?:T\d\d:\d\d:\d\d(?:\.\d{3})?Z)?$/
+
 const instant = spelled("a date", (text, reading) =>
-  then(readInstant(text, reading), (at) => new Date(at).toISOString())
+  then(readInstant(text, reading), (at) => (isoInUtc.test(text) ? text : new Date(at).toISOString()))
 )
 const instantAsNumber = spelled("a date", readInstant, wholeNumber)
 

@@ -1,7 +1,18 @@
 import { describe, expect, it } from "@effect/vitest"
-import { BigDecimal, DateTime, Duration, Effect, Option, Redacted, Result, Schema, SchemaGetter } from "effect"
+import {
+  Arbitrary,
+  BigDecimal,
+  DateTime,
+  Duration,
+  Effect,
+  Option,
+  Redacted,
+  Result,
+  Schema,
+  SchemaGetter
+} from "effect"
 import { JsonCodec } from "@weft/domain/internal"
-import { Cell, Notation, parseJson, reader } from "../../src/text/TypedText.ts"
+import { argument, Cell, Notation, parseJson, reader } from "../../src/text/TypedText.ts"
 
 const S = Schema
 type Any = Schema.Codec<any, any>
@@ -229,6 +240,7 @@ it.each<[string, Any, string, unknown]>([
   ["nullable", S.NullOr(S.String), "null", null],
   ["nullable", S.NullOr(S.String), "Null", "Null"],
   ["nullable", S.NullOr(S.String), "[draft]", "[draft]"],
+  ["optional", S.UndefinedOr(S.String), "null", "null"],
   ["option", S.Option(S.Date), "", Option.none()],
   ["option", S.Option(S.Date), "31.1.2025", Option.some(at("2025-01-31"))],
   ["option", S.Option(S.Int), '{"_tag":"Some","value":1}', Option.some(1)],
@@ -336,10 +348,16 @@ describe("JSON", () => {
     })
   })
 
+  it("does not count the brackets in a string", () =>
+    expect(json(S.String, JSON.stringify(`"${"[".repeat(2000)}`))).toHaveLength(2001))
+
   it("keeps the types that it has", () => {
     expect(json(S.Int, '"5"')).toEqual(refused("Expected a number"))
     expect(json(S.String, "5")).toEqual(refused("Expected a string"))
     expect(json(S.Duration, "5")).toEqual(refused("with its unit"))
+    expect(json(S.Union([S.Duration, S.String]), '"8s"')).toBe("8s")
+    expect(json(S.Union([S.BigInt, S.Int]), "8")).toBe(8)
+    expect(json(S.Union([S.Option(S.Array(S.Int)), S.Array(S.Int)]), "[8]")).toEqual([8])
     expect(json(S.NullOr(S.String), '"null"')).toBe("null")
   })
 
@@ -367,4 +385,41 @@ it.each<[Any, string, unknown]>([
   [S.Date, "3", refused("not a date")],
   [S.Union([S.Finite, S.String]), "9007199254740993", refused("rounded")],
   [S.Struct({ a: S.Int }), "{a:1}", refused("not valid JSON")]
-])("an argument: %#", (schema, text, expected) => expect(outcome(reader(schema).readArgument(text))).toEqual(expected))
+])("an argument: %#", (schema, text, expected) =>
+  expect(outcome(reader(schema).read(argument(text)))).toEqual(expected)
+)
+
+it.effect("reads back all JSON that Weft writes", () =>
+  Effect.gen(function* () {
+    const scalars: Array<Any> = [
+      S.String,
+      S.Number,
+      S.Int,
+      S.Boolean,
+      S.BigInt,
+      S.BigDecimal,
+      S.Duration,
+      S.Uint8Array,
+      S.Json,
+      S.Undefined,
+      S.Date,
+      S.DateFromMillis,
+      S.DateTimeUtc,
+      S.DateTimeZoned,
+      S.DurationFromString,
+      S.NumberFromString,
+      Status
+    ]
+    const unions = scalars.map((schema, i) => S.Union([schema, scalars[(i + 5) % scalars.length]!, S.String]))
+    const nested = [...scalars, ...unions].map((each) => S.Struct({ a: S.Option(each), b: S.Record(S.String, each) }))
+    for (const schema of [...scalars, ...unions, ...nested] as Array<Any>) {
+      const codec = JsonCodec.of(schema)
+      const [encode, decode, typed] = [S.encodeUnknownSync(codec), S.decodeUnknownSync(codec), reader(schema)]
+      for (const value of yield* Arbitrary.sampleEffect(Arbitrary.schema(schema), { count: 10, seed: 1 })) {
+        const text = JSON.stringify(encode(value))
+        const read = Result.map(typed.read(argument(text)), encode)
+        expect([text, outcome(read)]).toEqual([text, encode(decode(JSON.parse(text)))])
+      }
+    }
+  })
+)

@@ -25,7 +25,12 @@ const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string,
       `The keys of the index ${JSON.stringify(index)} may come from Redacted fields. Nothing was read. Add --reveal, or leave out --index.`
     )
   const steps: Steps = (cursor) =>
-    Effect.map(pageIn(order, text, { cursor }), (page) => ({ ...page, compared: 0, unreadable: [] }))
+    Effect.map(pageIn(order, text, { cursor }), (page) => ({
+      ...page,
+      warning: page.warning ?? page.refusal,
+      compared: 0,
+      unreadable: []
+    }))
   return steps
 })
 

@@ -10,7 +10,7 @@ import * as Flag from "effect/cli/Flag"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { workOfSpace } from "../../admin/work.ts"
-import { fromText, name, parse, readable, toJson } from "../collections.ts"
+import { fromText, fromTexts, name, readable, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
 import { printPage, reveal, toggle } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
@@ -42,15 +42,12 @@ const openWork = (name: string) =>
 const fields = (description: string, least = 1) =>
   Argument.String("field").pipe(Argument.withDescription(description), Argument.atLeast(least))
 
-/** Valid JSON is returned unchanged, so that no number is rounded. Any other text is quoted as a JSON string. */
-const jsonTextOf = (field: string): string => (parse(field) === field ? JSON.stringify(field) : field)
-
 const out = Command.make(
   "out",
   { ...target, name, fields: fields("The values of the tuple, each as JSON or a string") },
   Effect.fnUntraced(function* ({ name, fields }) {
     const { space, tuple } = yield* open(name)
-    yield* space.out(yield* fromText("tuple", tuple, `[${fields.map(jsonTextOf).join()}]`))
+    yield* space.out(yield* fromTexts("tuple", tuple, fields))
   }, inStore)
 ).pipe(Command.withDescription("Puts a tuple into a space"))
 
@@ -77,13 +74,14 @@ const take = Command.make(
 ).pipe(Command.withDescription("Removes the oldest tuple that matches, and prints it with its secrets"))
 
 /** Returns the filter for the fields of a command line, if there are any. Refuses the same fields as a take does. */
-const filterOf = (template: ReadonlyArray<string>) => {
-  const matches: Filter = (json) =>
-    Array.isArray(json) &&
-    json.length === template.length &&
-    template.every((field, i) => field === "_" || Equal.equals(parse(field), json[i]))
-  return Effect.as(templateOf(template), template.length === 0 ? undefined : matches)
-}
+const filterOf = (template: ReadonlyArray<string>) =>
+  Effect.map(templateOf(template), (asked) => {
+    const matches: Filter = (json) =>
+      Array.isArray(json) &&
+      json.length === asked.length &&
+      asked.every((field, i) => field === any || Equal.equals(toJson(undefined, field), json[i]))
+    return asked.length === 0 ? undefined : matches
+  })
 
 const read = Command.make(
   "read",

@@ -382,6 +382,9 @@ export const Entry = Struct({
 })
 export type Entry = typeof Entry.Type
 
+/** The editor shows a string without quotes, unless a browser would lose its carriage returns. All else is JSON. */
+export const isShownPlain = (field: unknown): field is string => typeof field === "string" && !field.includes("\r")
+
 export const Subscription = Struct({
   name: Text,
   unread: Num,

@@ -194,9 +194,21 @@ export class AdminRpcs extends RpcGroup.make(
   rpcWithPayload("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a
-   * redaction marker in place of a secret, or if `version` is outdated.
+   * redaction marker in place of a secret, or if `version` is outdated. The new value is `value`, or else the JSON in
+   * `text`, or else the stored value with the typed `fields`. All three are read by the rule for typed text.
    */
-  rpcWithPayload("Admin.edit", { collection, id, version: Schema.Number, value: Schema.Json }, Schema.Void),
+  rpcWithPayload(
+    "Admin.edit",
+    {
+      collection,
+      id,
+      version: Schema.Number,
+      value: Schema.optionalKey(Schema.Json),
+      text: Schema.optionalKey(Schema.String),
+      fields: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String])))
+    },
+    Schema.Void
+  ),
   rpcWithPayload("Admin.subscriptions", { collection }, Schema.Array(Responses.Subscription)),
 
   rpcWithoutPayload("Admin.locks", Responses.Locks),
