@@ -7,6 +7,7 @@ import type * as Schema from "effect/Schema"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import * as Catalog from "@weft/domain/Catalog"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { workOfSpace } from "../../admin/work.ts"
@@ -17,9 +18,10 @@ import { onlyReads } from "../onlyReads.ts"
 import { printLine } from "../output.ts"
 import { type Filter, listFlags, undeliveredRows, wantsUndelivered, workCommands } from "./work.ts"
 
-const allSpaces = Effect.map(readable, (entries) =>
+const spacesAmong = (entries: ReadonlyArray<Catalog.Entry | Catalog.Unreadable>) =>
   entries.flatMap((entry) => (entry.kind === "unreadable" && entry.storedKind === "TupleSpace" ? [entry] : []))
-)
+
+const allSpaces = Effect.map(readable, spacesAmong)
 
 const noSpace = (name: string) => (spaces: ReadonlyArray<{ readonly name: string }>) => {
   const names = spaces.length === 0 ? "The store has none" : `Use one of ${spaces.map(({ name }) => name).join(", ")}`
@@ -28,9 +30,8 @@ const noSpace = (name: string) => (spaces: ReadonlyArray<{ readonly name: string
 
 /** Opens a space by its stored Schema, without the predicates of its applications. */
 const open = Effect.fnUntraced(function* (name: string) {
-  const spaces = yield* allSpaces
-  const found = spaces.find((space) => space.name === name)
-  if (found?.value === undefined) return yield* noSpace(name)(spaces)
+  const [found] = spacesAmong(Option.toArray(yield* Catalog.get(name)))
+  if (found?.value === undefined) return yield* Effect.flatMap(allSpaces, noSpace(name))
   // The cast is right, because the Schema of a space always describes tuples.
   const tuple = found.value as Schema.Codec<ReadonlyArray<unknown>, unknown>
   return { space: StoreTupleSpace.make(name, { tuple }), tuple, redact: found.redact }

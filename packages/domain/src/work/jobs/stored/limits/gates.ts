@@ -247,14 +247,14 @@ const mergeExcess = (times: Starts): Starts => {
  */
 export const controlled = (tx: TxView, { groups: { gates } }: JobCells, limit: number): ReadonlyArray<string> => {
   const found: Array<string> = []
-  for (let start = gates; found.length < limit;) {
-    const page = tx.peek({ start, end: prefixEnd(gates), limit: gatesPerRead })
+  for (let start = gates, length = Math.min(limit, gatesPerRead); found.length < limit; length = gatesPerRead) {
+    const page = tx.peek({ start, end: prefixEnd(gates), limit: length })
     for (const { key, value } of page) {
       const { heldUntil = 0, isPaused, rateLimit } = jsonOf(value) as Gate
       if (isPaused === true || rateLimit !== undefined || heldUntil > tx.nowMillis())
         found.push(decode(key.slice(gates.length))[0] as string)
     }
-    if (page.length < gatesPerRead) break
+    if (page.length < length) break
     start = successor(page.at(-1)!.key)
   }
   return found.slice(0, limit)
