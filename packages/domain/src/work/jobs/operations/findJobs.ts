@@ -20,6 +20,7 @@ import { maxPageBytes, pageOf } from "../stored/pages.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import type { Criteria, Search } from "./bulkSteps.ts"
+import { groupEntries, type Stretch } from "./groupEntries.ts"
 import { decodeValue, type JobQueue } from "./JobQueue.ts"
 
 /**
@@ -76,8 +77,9 @@ export const foundAt = (tx: TxView, cells: JobCells, criteria: Criteria, key: Ke
  * Reads a stretch. `last` is its last key, or `undefined` if the range ends within it. `nextLimit` is how many entries
  * the next stretch may have, judged by the size of this stretch's entries.
  */
-export const readStretch = (tx: TxView, cells: JobCells, criteria: Criteria, range: Range & { limit: number }) => {
-  const entries = tx.range(range)
+export const readStretch = (tx: TxView, cells: JobCells, criteria: Criteria, state: State, range: Stretch) => {
+  const { group } = criteria
+  const entries = group === undefined ? tx.range(range) : groupEntries(tx, cells, group, state, range)
   const largest = entries.reduce((max, { value }) => Math.max(max, value.size), 1)
   const found = entries.flatMap((entry): ReadonlyArray<Found> => {
     const job = cells.jobAt(entry)
@@ -133,7 +135,7 @@ export const findJobs = Effect.fnUntraced(function* <A, J>(
     for (let entries = stretchEntries.first; from !== undefined;) {
       const range: Range = { start: from, end }
       const read = (limit: number) =>
-        base.operation("list", (tx) => readStretch(tx, cells, criteria, { ...range, limit }))
+        base.operation("list", (tx) => readStretch(tx, cells, criteria, state, { ...range, limit }))
       const { found, last, nextLimit } = yield* inSmallSteps(entries, read)
       const some = pageOf(found, where === undefined ? limit - page.length : entries, ({ bytes }) => bytes)
       // A second transaction reads the jobs that were found, with their values, and tests them again. Workers may take

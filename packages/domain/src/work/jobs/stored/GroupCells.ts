@@ -9,7 +9,7 @@
 import type { Range } from "../../../core/commits/Commit.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
-import { decodePart } from "../../../core/keys/KeyDecode.ts"
+import { decodeFrom, decodePart } from "../../../core/keys/KeyDecode.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
@@ -87,6 +87,11 @@ export class GroupCells {
     if (group === undefined) return undefined
     if ((permit ?? position) !== undefined || (state !== "delayed" && state !== "blocked")) return undefined
     return this.outsidePrefix + encode([group.key, state, id, serial])
+  }
+
+  /** Returns the id of the job in an `outsideKey`. */
+  outsideId(key: Key): string {
+    return decodeFrom(key, this.outsidePrefix.length)[2] as string
   }
 
   /**

@@ -564,7 +564,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Errors: `Undecodable` as for `get`. `InvalidInput` for a limit above 10,000.
    * - Conflicts: changes of the jobs in this state, up to the last one returned.
    * - Cost: 1 range in a few round trips, and 1 read for each value above 4 kB. A filter also reads the jobs that don't
-   *   match.
+   *   match, unless its condition is indexed.
    *
    * @example
    * ```ts run
