@@ -34,23 +34,23 @@ const typed: Rows = {
     read: `get getMany has getVersioned entries results keys first count page stream size isEmpty changes follow
       entries.length results.length keys.length first.length count.length page.length stream.length follow.length`,
     write: `set setMany getOrSet getAndSet compareAndSet replace compareAndRemove remove removeMany removeFirst
-      removeFirst.length takeFirst clear evictExpired requeue`
+      removeFirst.length takeFirst clear clearFirst evictExpired requeue`
   },
   set: {
     read: "has values first size isEmpty changes follow",
-    write: "add addMany remove removeMany removeFirst takeFirst clear evictExpired requeue"
+    write: "add addMany remove removeMany removeFirst takeFirst clear clearFirst evictExpired requeue"
   },
   queue: {
     read: "offerReady offerAllReady takeBetweenReady peek values size isEmpty isFull delayed deadLetters changes",
-    write: `offer offerIfRoom offerAll takeBetween pollUpTo clear retryDeadLetters removeDeadLetters lease end
+    write: `offer offerIfRoom offerAll takeBetween pollUpTo clear clearFirst retryDeadLetters removeDeadLetters lease end
       park acknowledge requeue retryDelayed`
   },
   ref: { read: "get getVersioned changes", write: "set getAndSet compareAndSet replace reset" },
   counter: { read: "get changes", write: "add addAndGet set reset" },
-  counters: { read: "get entries", write: "add addAndGet reset clear" },
+  counters: { read: "get entries", write: "add addAndGet reset clear clearFirst" },
   list: {
     read: "get indexOf count values size changes",
-    write: "set appendAll prependAll insert remove removeValue clear"
+    write: "set appendAll prependAll insert remove removeValue clear clearFirst"
   },
   jobs: {
     read: `controls groupCounts check checkpoint untilContested schedules awaitResult get list failures events

@@ -2,7 +2,14 @@
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
-import { Description, IsReleasing, IsYielding, outsideTransactions, withReservedTime } from "@weft/domain/internal"
+import {
+  clearFirst,
+  Description,
+  IsReleasing,
+  IsYielding,
+  outsideTransactions,
+  withReservedTime
+} from "@weft/domain/internal"
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -176,6 +183,10 @@ export class MemberCall implements ServerCall {
     const authorize: Authorize = (run) => Effect.andThen(this.requireWrite([this.member.name]), run)
     // The call only reads, and so gives way to writers. This write must not.
     return ifPermitted(authorize, Effect.provideService(write, IsYielding, false))
+  }
+
+  clearFirst(handle: object, limit: number) {
+    return clearFirst(Description.of(handle)!, limit)
   }
 
   check(condition: boolean) {

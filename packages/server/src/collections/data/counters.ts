@@ -8,6 +8,7 @@ import type { Remote } from "../../client/Remote.ts"
 import { omittable, rangeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { optionsOf } from "../fields.ts"
 import { type Stub, batched, batchedByKey, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { clearOf, clearTable } from "./clear.ts"
 
 const countersTable = <K>(h: ByKey<K, any>, key: Wire<K>) => {
   const addition = { key, delta: Schema.Number, ...timeToLive }
@@ -18,7 +19,7 @@ const countersTable = <K>(h: ByKey<K, any>, key: Wire<K>) => {
     addAndGet: rpc("write", addition, Schema.Number, (p) => h.addAndGet(p.key, p.delta, optionsOf(p)), batchedByKey),
     reset: rpc("write", { key }, Schema.Void, (p) => h.reset(p.key), batchedByKey),
     entries: rpc("read", { range: omittable(rangeOf(key)) }, entries, (p) => h.entries(p.range)),
-    clear: rpc("write", {}, Schema.Void, () => h.clear)
+    ...clearTable(h)
   }
 }
 
@@ -31,7 +32,7 @@ const countersHandle = <K>({ name, send }: Stub<CountersTable<K>>): ByKey<K, Rem
   addAndGet: (key, delta, options) => send("addAndGet", { key, delta }, options),
   reset: (key) => send("reset", { key }),
   entries: (range) => send("entries", { range }),
-  clear: send("clear", {})
+  clear: clearOf(send)
 })
 
 export interface CountersKind extends KindTypes {

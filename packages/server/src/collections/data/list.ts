@@ -7,6 +7,7 @@ import type { Remote } from "../../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { clearOf, clearTable } from "./clear.ts"
 import { optionalValue, readFirst } from "../writes/readFirst.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
@@ -37,7 +38,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
     removeValue: rpc("write", { value }, Schema.Boolean, (p) => h.removeValue(p.value)),
     values: rpc("read", { from: bound, until: bound }, Schema.Array(value), (p) => h.values(p)),
     size: rpc("read", {}, Schema.Int, () => h.size, batched),
-    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    ...clearTable(h),
     changes: changesFeed(changeOf(Schema.Int, value), (p) => h.changes(p))
   }
 }
@@ -68,7 +69,7 @@ const listHandle = <A>({ listen, name, send }: Stub<ListTable<A>>): DList<A, Rem
       Effect.andThen(requireKnownOptions("`values`", slice, { from: true, until: true }), send("values", slice)),
     size,
     isEmpty: Effect.map(size, (count) => count === 0),
-    clear: send("clear", {}),
+    clear: clearOf(send),
     changes: (options = {}) => withoutStart(listen("changes", options))
   }
 }

@@ -42,6 +42,7 @@ import {
   type Table,
   type Types
 } from "../Kind.ts"
+import { clearOf, clearTable } from "./clear.ts"
 import { rangeReadsHandle, rangeReadsTable } from "./rangeReads.ts"
 import { oneValue, optionalValue, readFirst } from "../writes/readFirst.ts"
 import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
@@ -157,7 +158,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     ),
     size: rpc("read", {}, Schema.Int, () => h.size, batched),
     isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
-    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    ...clearTable(h),
     evictExpired: rpc("write", Fields.limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: Fields.requeueCall(),
     changes: changesFeed(changeOf(k, v), (p) => h.changes(p)),
@@ -212,7 +213,7 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>): DMap<K, V, Remote> => {
     takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),
     size: send("size", {}),
     isEmpty: send("isEmpty", {}),
-    clear: send("clear", {}),
+    clear: clearOf(send),
     evictExpired: (limit) => send("evictExpired", { limit }),
     changes: (options = {}) => withoutStart(listen("changes", options)),
     follow: (range) => listen("follow", { range })

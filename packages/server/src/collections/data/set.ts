@@ -9,6 +9,7 @@ import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire }
 import { changesFeed, withoutStart } from "../changes.ts"
 import { fromStart, limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { clearOf, clearTable } from "./clear.ts"
 import { readFirst } from "../writes/readFirst.ts"
 import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
 
@@ -32,7 +33,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     ),
     size: rpc("read", {}, Schema.Int, () => h.size, batched),
     isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
-    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    ...clearTable(h),
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: requeueCall(),
     changes: changesFeed(changeOf(value, Schema.Void), (p) => h.changes(p)),
@@ -55,7 +56,7 @@ const setHandle = <A>({ listen, name, send }: Stub<SetTable<A>>): DSet<A, Remote
   takeFirst: (range) => unlessUndefined("takeFirst", range, boundFields, send("takeFirst", { range })),
   size: send("size", {}),
   isEmpty: send("isEmpty", {}),
-  clear: send("clear", {}),
+  clear: clearOf(send),
   evictExpired: (limit) => send("evictExpired", { limit }),
   changes: (options = {}) => withoutStart(listen("changes", options)),
   follow: (range) => listen("follow", { range })

@@ -24,6 +24,7 @@ import { deadLetterFields, deadLetterMethods, deadLetterTable } from "../leases/
 import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leases/exchanges.ts"
 import { limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { clearOf, clearTable } from "../data/clear.ts"
 import type { HeldLease } from "../leases/HeldLease.ts"
 import { Dropped, type LeaseCalls, type WithLease } from "../leases/leases.ts"
 import { deliveryOf, remoteHandlers, revoking, runRemoteWorker } from "../leases/remoteHandlers.ts"
@@ -113,7 +114,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     size: rpc("read", {}, Schema.Int, () => h.size, batched),
     isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
     isFull: rpc("read", {}, Schema.Boolean, () => h.isFull, batched),
-    clear: rpc("write", {}, Schema.Void, () => h.clear),
+    ...clearTable(h),
     delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
     ...retryDelayedTable(() => h.retryPage),
     ...deadLetterTable(() => h, wire<ReadonlyArray<Undelivered<A>>>(undelivered)),
@@ -239,7 +240,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, schema: Wire<A>): DPriorityQu
     size: send("size", {}),
     isEmpty: send("isEmpty", {}),
     isFull: send("isFull", {}),
-    clear: revoking(stub, send("clear", {})),
+    clear: revoking(stub, clearOf(send)),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
     ...leasedTakesOf(stub, schema),
     retryDelayed: retryDelayedMethod(send),

@@ -595,7 +595,8 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * than `deleteRangeKeys`.
    *
    * Outside a transaction, a map of more than 1,024 items is cleared in many short transactions, in key order. Others
-   * may see it partly cleared. Entries that they add behind the current position remain.
+   * may see it partly cleared. Entries that they add behind the current position remain. A server's client takes steps
+   * only if one transaction would exceed a limit.
    *
    * - Conflicts: none if it takes one transaction. If it takes several, each conflicts with the writers of the keys
    *   that it removes.
