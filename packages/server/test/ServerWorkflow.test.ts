@@ -3,7 +3,7 @@ import { inspect } from "node:util"
 import { Cause, Effect, Exit, Fiber, Layer, Option, Redacted, Schema, type Scope } from "effect"
 import { DurableDeferred, Workflow, type WorkflowEngine } from "effect/workflow"
 import { expect, expectTypeOf, it } from "vitest"
-import { DSet, Store, StoreError } from "@weft/domain"
+import { DSet, Migrations, Store, StoreError } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { unavailable } from "@weft/domain/internal/errors"
@@ -244,10 +244,36 @@ it("the server's scheduling applies, which the client does not know", () => {
   })
 })
 
+it("the server's limit of open executions applies, and `allows` gets the payload of one that waits for its key", () => {
+  const OneAtATime = WeftWorkflow.withScheduling(Order, ({ cents }) => ({
+    open: { key: "all", onFull: cents === 0n ? "skip" : cents < 0n ? "interrupt" : "wait" }
+  }))
+  const allows = ({ key }: typeof payload) => Effect.succeed(key !== "forbidden")
+  const api = { order: ServerWorkflow.make(OneAtATime, { signals, allows }) }
+  const remote = Collections.remote(api).order
+  return withServer(api, function* ({ page, work }) {
+    yield* work(orderWorker)
+    const { use } = yield* page("ada")
+    const start = (key: string, cents: bigint) => use(remote.start({ key, cents }))
+    const [first, second, skipped] = [yield* start("a", 1n), yield* start("b", 2n), yield* start("c", 0n)]
+    expect(yield* endOf(start("forbidden", -1n))).toBe("Denied")
+    expect(yield* use(Effect.flip(remote.awaitResult(skipped)))).toMatchObject({ state: "interrupted" })
+    yield* use(remote.signal(second, "decided", "yes"))
+    expect(yield* endOf(use(remote.awaitResult(second)))).toBe("waits")
+    expect(yield* use(remote.get(second))).toMatchObject({ value: { waitsFor: [{ kind: "key", name: "all" }] } })
+    yield* use(remote.signal(first, "decided", "yes"))
+    const results = yield* use(Effect.forEach([first, second], remote.awaitResult))
+    expect(results.map(({ cents }) => cents)).toEqual([1n, 2n])
+  })
+})
+
 it("an error of the store is no defect, and an engine on another store is refused", () =>
-  withServer(plain, function* ({ page, serve, store }) {
-    const huge = { key: "a".repeat(2 ** 21), cents: 1n }
-    expect(yield* endOf((yield* page("ada")).use(order.start(huge)))).toBe("LimitExceeded")
+  withServer(plain, function* ({ locally, page, serve, store }) {
+    const ada = yield* page("ada")
+    const id = yield* ada.use(order.start(payload))
+    yield* locally(Migrations.drop("workflow/runs/Order"))
+    for (const call of [order.start({ ...payload, key: "b" }), order.interrupt(id)])
+      expect(yield* endOf(ada.use(call))).toBe("SchemaMismatch")
     const other = MemoryBackend.make()
     const elsewhere = Layer.provide(WeftWorkflow.layer(), Store.layer(Layer.succeed(Backend, other)))
     yield* serve("two", { login: loginWith("*") }, Layer.merge(elsewhere, Store.layer(Layer.succeed(Backend, store))))

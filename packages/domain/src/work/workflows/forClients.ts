@@ -13,7 +13,7 @@ import * as Operation from "../../stm/operations/Operation.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as Tx from "../../stm/Tx.ts"
 import { engines } from "./manage.ts"
-import type { Ref } from "./stored/entries.ts"
+import { type Ref, withPayload } from "./stored/entries.ts"
 import { decodeExit, jsonCodec } from "./stored/outcomes.ts"
 
 /** The executions of the caller's engine. A call is one transaction, so they must be in the caller's store. */
@@ -49,7 +49,7 @@ export const findExecution = Effect.fnUntraced(function* (workflow: Workflow.Any
   const schemas = Operation.make(Store, "workflow.schemas", (tx) => readStored(tx, executions.journal.name))
   const start = yield* willWait && result === undefined ? Effect.andThen(schemas, Tx.outside(read)) : read
   if (start === undefined) return undefined
-  const payload = Effect.suspend(() => jsonCodec(workflow.payloadSchema).decode(start.value))
+  const payload = Effect.suspend(() => jsonCodec(workflow.payloadSchema).decode(withPayload(start).value))
   const exit = result && Effect.suspend(() => decodeExit(workflow, result.value))
   return { payload: orUndecodable(ref, "payload", payload), exit: exit && orUndecodable(ref, "result", exit) }
 })
