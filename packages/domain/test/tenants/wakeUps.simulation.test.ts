@@ -80,6 +80,29 @@ describe("a closed tenant wakes", () => {
       })
     ))
 
+  it("for an execution that is admitted to its open key, which each tenant has for itself", () =>
+    forDays(
+      Effect.fnUntraced(function* (fleet) {
+        const Sync = WeftWorkflow.withScheduling(
+          Workflow.make("Sync", { payload: { id: Schema.String }, idempotencyKey: ({ id }) => id }),
+          () => ({ open: { key: "ada" } })
+        )
+        const [start, ends] = [yield* seconds, [] as Array<string>]
+        const sync = Sync.toLayer(({ id }) => {
+          const execute = Effect.map(seconds, (now) => void ends.push(`${id} ${Math.round((now - start) / 86_400)}`))
+          return Effect.andThen(
+            DurableClock.sleep({ name: "s", duration: "1 day" }),
+            Activity.make({ name: "end", execute })
+          )
+        })
+        const { create, use } = yield* fleet.start({ layer: () => Layer.provideMerge(sync, WeftWorkflow.layer()) })
+        yield* create("a", "b")
+        for (const id of ["a1", "a2", "b1"]) yield* use(id[0]!, Sync.execute({ id }, { discard: true }))
+        yield* Effect.sleep("3 days")
+        expect(ends.toSorted()).toEqual(["a1 1", "a2 2", "b1 1"])
+      })
+    ))
+
   it("for a workflow's timer and signal, and by `wake` for data that a step waits for", () =>
     forDays(
       Effect.fnUntraced(function* (fleet) {

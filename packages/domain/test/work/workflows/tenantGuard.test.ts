@@ -38,6 +38,7 @@ const calls: Record<string, WorkflowCode> = {
   get: WeftWorkflow.get(Invoice, "id"),
   list: Stream.runCollect(WeftWorkflow.list(Invoice, { state: "ended" })),
   "WeftWorkflow.resume": WeftWorkflow.resume(Invoice, "id"),
+  interruptAll: WeftWorkflow.interruptAll(Invoice, { key: "Ada" }),
   remove: WeftWorkflow.remove(Invoice, "id")
 }
 

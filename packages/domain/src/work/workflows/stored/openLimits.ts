@@ -35,13 +35,14 @@ interface Executions {
   readonly places: Places
   readonly journal: DMap.DMap<Key, Entry>
   readonly results: DMap.DMap<Ref, Entry>
-  queue(workflow: string): { add(value: { waitsFor?: ReadonlyArray<string> }, options: DJobs.AddOptions): Call }
+  queue(
+    workflow: string
+  ): Pick<DJobs.DJobs<{ readonly waitsFor?: ReadonlyArray<string> }, unknown, Store>, "add" | "change">
   find(ref: Ref): Call
   entry(ref: Ref, kind: "start"): Call<Entry | undefined>
   lineage(ref: Ref): Call<ReadonlyArray<Ref>>
   isInterrupted(ref: Ref): Call<boolean>
   setStart(ref: Ref, start: Entry): Call
-  wake(ref: Ref): Call
   resume(ref: Ref, interrupt: "safe"): Call<boolean>
   endAsInterrupted(ref: Ref, start: Entry): Call<void>
 }
@@ -61,9 +62,13 @@ const placeOf = Effect.fnUntraced(function* ({ places }: Executions, ref: Ref, s
   return place?.id === ref[1] ? ([key!, place] satisfies Placed) : undefined
 })
 
+// Unlike `retry`, `change` also reaches a job that follows the run of an earlier execution with the same id.
 const admit = (executions: Executions, line: Line): Call =>
   Effect.flatMap(executions.places.admit(line), (ids) =>
-    Effect.forEach(ids, (id) => executions.wake([line[0], id]), { concurrency: "unbounded", discard: true })
+    Effect.forEach(ids, (id) => executions.queue(line[0]).change(id, { delay: 0 }), {
+      concurrency: "unbounded",
+      discard: true
+    })
   )
 
 const free = (executions: Executions, key: PlaceKey): Call =>

@@ -155,6 +155,16 @@ law("a failed execution keeps its place and blocks its key, until it is ended by
   assert.deepStrictEqual([log.at(-1), (yield* inspect.blockedKeys(found, [])).blocked], ["a next", []])
 })
 
+law("an execution is admitted while a removed one with its id still runs", function* ({ does, log }) {
+  const hangs = step("hangs", Effect.uninterruptible(Effect.sleep("1 minute")))
+  const shop = yield* openLines((key) =>
+    log.length === 0 ? inOrder(does("old"), hangs) : inOrder(does(key), signal("go"))
+  )
+  yield* inOrder(shop.app.work, shop.startAll("a", "a 1"), wait3s, inspect.stop(found, shop.app.id, "abort"))
+  yield* inOrder(inspect.remove(found, shop.app.id), shop.start("a"), shop.go("a 1"), Effect.sleep("5 minutes"))
+  assert.deepStrictEqual(log, ["old", "a 1", "a"])
+})
+
 law("skip ends a new execution as interrupted, and its key stays known", function* ({ log }) {
   const shop = yield* openLines(usual(log), { onFull: "skip" })
   yield* inOrder(shop.app.work, shop.start("a 0"))
