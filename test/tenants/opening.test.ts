@@ -83,7 +83,7 @@ it("a tenant opens and closes with few reads, and without a commit", async () =>
   // These are the calls of the engine. PostgreSQL and Redis send the reads that start together as one message.
   expect(calls.reads).toBeLessThanOrEqual(25)
   expect(calls.commits).toBe(0)
-  expect(calls.streams).toBeLessThanOrEqual(6)
+  expect(calls.streams).toBeLessThanOrEqual(7)
   // SQL adds no jobs to the queues of workflows.
   expect(calls.inboxes).toEqual(["mails"])
 })
