@@ -23,6 +23,7 @@ import {
 } from "@weft/domain"
 import { versionedOf } from "@weft/domain/unstable"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import { type Row, rowsOf, type Subject, subject } from "./rows.ts"
 
 const value = Schema.Int
@@ -107,6 +108,11 @@ const subscription = {
   open: news.subscribe("reader"),
   fill: () => news.publish(1),
   read: () => news.subscriptions
+}
+const withDeadLetter = {
+  open: Effect.tap(news.subscribe("reader"), news.publish(1)),
+  fill: () => giveUp(news, "reader"),
+  read: (h: DTopic.Subscription<number>) => h.deadLetters()
 }
 const viewed = DRef.make("viewed", { value, initial: 0 })
 const view = { open: View.make(viewed.get), fill: () => viewed.set(1) }
@@ -317,6 +323,13 @@ export const collectionRows: ReadonlyArray<Row> = [
     joins: { seek: (h) => h.seek("start"), remove: (h) => h.remove },
     waits: { take: (h) => Tx.transact(h.take), process: (h) => h.process(Effect.succeed) },
     isRefused: { worker: (h) => h.worker(Effect.succeed) }
+  }),
+  ...rowsOf("Subscription", withDeadLetter, {
+    joins: {
+      deadLetters: (h) => h.deadLetters(),
+      retryDeadLetters: (h) => h.retryDeadLetters(),
+      removeDeadLetters: (h) => h.removeDeadLetters()
+    }
   }),
   ...rowsOf("View", view, { joins: { get: (h) => h.get }, isRefused: { make: () => View.make(viewed.get) } }),
   ...rowsOf("StoreStatics", map, {

@@ -90,6 +90,21 @@ const places: Record<string, Effect.Effect<unknown, unknown, Store>> = {
       subscription.worker(() => call)
     )
   ),
+  "the retry schedule of a subscription": Effect.flatMap(topic.subscribe("s"), ({ worker }) =>
+    Effect.andThen(
+      topic.publish(1),
+      worker(() => Effect.fail("no"), { retry: Schedule.while(Schedule.forever, () => Effect.die(thrown)) })
+    )
+  ),
+  "a dead letter of a subscription": Effect.gen(function* () {
+    const { deadLetters, worker } = yield* Effect.tap(topic.subscribe("s"), topic.publish(1))
+    yield* Effect.timeoutOption(
+      worker(() => call, { retry: Schedule.recurs(0) }),
+      500
+    )
+    const [letter] = yield* deadLetters()
+    expectNoSecret(letter!.failure!)
+  }),
   onCommit: Tx.transact(Tx.onCommit(Effect.die(thrown)))
 }
 

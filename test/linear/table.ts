@@ -15,6 +15,7 @@ import {
   Tx
 } from "@weft/domain"
 import { StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
+import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import {
   counted,
   key,
@@ -312,6 +313,17 @@ const topicRows = (value: Value, variant: string): ReadonlyArray<Row> => {
         remove: () => Effect.flatMap(reader, (h) => h.remove)
       },
       linear: { seek: (_, { n }) => Effect.flatMap(reader, (h) => h.seek({ last: n / 2 })) }
+    }),
+    ...rowsOf(
+      topic,
+      (h, all) => Effect.all([reader, h.publishAll(all), each(all, () => giveUp(h, "reader"))]),
+      variant
+    )("Subscription", {
+      linear: {
+        deadLetters: (_, { n }) => Effect.flatMap(reader, (h) => h.deadLetters({ limit: n })),
+        retryDeadLetters: (_, { own }) => Effect.flatMap(reader, (h) => h.retryDeadLetters(own.length)),
+        removeDeadLetters: (_, { own }) => Effect.flatMap(reader, (h) => h.removeDeadLetters(own.length))
+      }
     })
   ]
 }

@@ -4,6 +4,7 @@
 import { Effect, Option, Schema, Stream } from "effect"
 import { DBytes, DCounter, DDoc, DList, DMap, DPriorityQueue, DQueue, DRef, DSet, DTopic, Tx } from "@weft/domain"
 import type { Stamp } from "@weft/domain/Key"
+import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import type { Prng } from "../../packages/domain/testing/Prng.ts"
 import { type Calls, duration, expiry, several, small, someOf, subject, type ValueSchema } from "./subject.ts"
 
@@ -346,6 +347,9 @@ const start = (h: Topic, r: Prng) => (r.chance(0.2) ? "start" : target(h, r))
 const withReader = <A, E, R>(h: Topic, r: Prng, use: (reader: DTopic.Subscription<number>) => Effect.Effect<A, E, R>) =>
   Tx.transact(Effect.flatMap(h.subscribe(field(r), { from: "start" }), use))
 
+const deadValues = ({ deadLetters }: DTopic.Subscription<number>) =>
+  Effect.map(deadLetters(), (all) => all.map(({ value }) => value))
+
 const topic = subject<Topic>({
   name: "a topic",
   make: (r, schema = value) => DTopic.make("topic", { value: schema, ...expiry(r) }),
@@ -353,11 +357,16 @@ const topic = subject<Topic>({
   prepare: (h) =>
     Stream.runForEach(Stream.take(h.messages({ from: { last: 2 } }), 1), ({ position }) =>
       Effect.sync(() => (h.position = position))
+    ).pipe(
+      Effect.andThen(h.subscribe("a")),
+      Effect.andThen(h.publishAll([-2, -3])),
+      Effect.andThen(Effect.replicateEffect(giveUp(h, "a"), 2))
     ),
   read: Effect.fnUntraced(function* (h) {
     const readers = yield* Effect.forEach(yield* h.subscriptions, (name) => h.subscribe(name))
     yield* h.publish(-1)
-    return [yield* h.values({ limit: 99 }), yield* Effect.forEach(readers, ({ take }) => Tx.transact(take))]
+    const dead = yield* Effect.forEach(readers, deadValues)
+    return [dead, yield* h.values({ limit: 99 }), yield* Effect.forEach(readers, ({ take }) => Tx.transact(take))]
   }),
   refuses: ["subscribe", "trim", "seek", "take", "process"],
   rows: {
@@ -376,6 +385,9 @@ const topic = subject<Topic>({
         return withReader(h, r, ({ seek }) => seek(to))
       },
       remove: (h, r) => withReader(h, r, ({ remove }) => remove),
+      deadLetters: (h, r) => withReader(h, r, deadValues),
+      retryDeadLetters: (h, r) => withReader(h, r, ({ retryDeadLetters }) => retryDeadLetters(1)),
+      removeDeadLetters: (h, r) => withReader(h, r, ({ removeDeadLetters }) => removeDeadLetters(1)),
       take: (h, r) => withReader(h, r, ({ take }) => take),
       process: (h, r) => withReader(h, r, ({ process }) => process(Effect.succeed))
     }

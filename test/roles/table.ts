@@ -59,8 +59,8 @@ const typed: Rows = {
       cancellations schedule rest add addMany change repeat declare bulk cancel remove retry`
   },
   topic: {
-    read: "messages next nextId subscriptions values",
-    write: "publishAll subscribe done failed lock seek unsubscribe trim",
+    read: "messages next nextId subscriptions values deadLetters",
+    write: "publishAll subscribe done failed record lock seek unsubscribe trim retryDeadLetters removeDeadLetters",
     nothing: "release"
   },
   bytes: { read: "size read changes", write: "write append resize" },

@@ -5,7 +5,9 @@
 import { Effect, Fiber, Layer, Logger, Redacted, Schema, type Scope } from "effect"
 import { DTopic, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { storeError } from "@weft/domain/internal/errors"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { CommitUnknown } from "@weft/domain/StoreError"
 import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import * as Sim from "@weft/domain/testing/Sim"
@@ -29,7 +31,10 @@ const api = { news }
 const servers = ["first server", "second server"]
 export const user = "billing"
 
-export type Handler = (message: DTopic.Message<number>) => Effect.Effect<unknown, unknown, any>
+export type Handler = (
+  message: DTopic.Message<number>,
+  delivery: { readonly deliveries: number }
+) => Effect.Effect<unknown, unknown, any>
 
 interface Options {
   readonly worker?: object
@@ -37,10 +42,13 @@ interface Options {
   readonly topic?: DTopic.DTopic<any>
 }
 
+const noReply = storeError(new CommitUnknown({ message: "The reply was lost.", client: "", sequence: 0 }))
+
 export class Replicas {
   readonly logs: Array<string> = []
   readonly sim = Sim.make({ idleIterations: 1 })
   readonly store = MemoryBackend.make()
+  lostReplies = 0
   private readonly seed: number
   private stalledUntil = 0
   private world!: World
@@ -65,6 +73,11 @@ export class Replicas {
     this.stalledUntil = Math.max(this.stalledUntil, this.sim.elapsedMillis + millis)
   }
 
+  /** While this is on, the store loses some replies to commits, and the network some messages. */
+  setFaults(isOn: boolean): void {
+    this.world.isCalm = !isOn
+  }
+
   /** Starts a process with a worker of the subscription "mail". Clients alternate between the servers. */
   start(side: Side, handler: Handler, { topic = news, worker }: Options = {}) {
     const host = this.world.addHost(user)
@@ -80,18 +93,28 @@ export class Replicas {
     const handle = side === "in a typed client" ? (Collections.remote(own).news as unknown as typeof news) : topic
     const work = Effect.flatMap(handle.subscribe("mail"), (subscription) => subscription.worker(handler, worker))
     const fiber = host.start(Effect.provide(work, layers[side]()))
-    return { fiber, host, stop: Fiber.interrupt(fiber) }
+    const kill = () => {
+      host.pause()
+      this.network.kill(host)
+    }
+    return { fiber, host, kill, stop: Fiber.interrupt(fiber) }
   }
 
   private layerStore() {
     const there = Effect.suspend(() => Effect.sleep(Math.max(1, this.stalledUntil - this.sim.elapsedMillis)))
-    return Store.layer(Layer.succeed(Backend, FarStore.remote(this.store, { there })))
+    const commit: typeof this.store.commit = (requests) =>
+      Effect.tap(this.store.commit(requests), () => {
+        if (this.world.isCalm || !this.world.prng.chance(0.1)) return Effect.void
+        this.lostReplies++
+        return Effect.fail(noReply)
+      })
+    return Store.layer(Layer.succeed(Backend, FarStore.remote({ ...this.store, commit }, { there })))
   }
 
   play<A>(test: Effect.Effect<A, unknown, Scope.Scope>, hasServers = true): Promise<A> {
     const program = Effect.gen({ self: this }, function* () {
       this.world = new World(this.sim, new Prng(this.seed), yield* Effect.context())
-      this.network = new Network(this.world, { delay: 0, loss: 0 })
+      this.network = new Network(this.world, { delay: 0, loss: 0.01 })
       this.operator = yield* open(Store.layer(Layer.succeed(Backend, FarStore.remote(this.store))))
       yield* this.run(Effect.andThen(permissions.set(user, { write: [news.name] }), news.subscribe("mail")))
       const users = { [user]: Redacted.make(tokenOf(user)) }

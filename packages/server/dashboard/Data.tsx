@@ -95,7 +95,7 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
     <>
       <Heading title={name} note={kind + size} />
       {kind === "DTopic" && section !== undefined && <Subscriptions collection={name} />}
-      <Card {...(kind === "DTopic" && { title: "Newest messages" })}>
+      <Card {...(kind === "DTopic" && { title: section?.name === "dead" ? "Dead letters" : "Newest messages" })}>
         {sections.length > 1 && <Tabs tabs={tabs} />}
         {section === undefined ? (
           <Empty>{problem ?? "Loading…"}</Empty>

@@ -22,7 +22,10 @@ const linkOf = ({ collection, list, name, subject }: Problem, { collections, que
   if (queues.some((queue) => queue.name === collection))
     return link("jobs", { queue: collection, state: list, name: subject === "job" ? name : undefined })
   if (!collections.some((each) => each.name === collection)) return link("overview")
-  return link("data", { name: collection, section: subject === "queue" || subject === "space" ? list : undefined })
+  return link("data", {
+    name: collection,
+    section: ["queue", "space", "subscription"].includes(subject) ? list : undefined
+  })
 }
 
 const Problems = ({ status }: { readonly status: Status }) => {

@@ -2,8 +2,9 @@
  * The swarm's model (see `Kind.ts`) of three topics: one with two subscriptions, one that is streamed, and one whose
  * messages expire.
  */
-import { Effect, Record, Stream } from "effect"
+import { Effect, Option, Record, Stream } from "effect"
 import { type Changes, DTopic, Key, Tx } from "@weft/domain"
+import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import { between, invalid, oneOf, plain, several, small, value } from "./arguments.ts"
 import { type Expiry, fails, kind, type Model, rowsFor, waits, type Work } from "./Kind.ts"
 import { textOf, type Value } from "./schemas.ts"
@@ -15,6 +16,9 @@ interface Log {
   trimmed: number
   /** The index of each subscription's next message. */
   readonly cursors: Record<string, number>
+  /** The indexes of each subscription's dead and retried letters, in ascending order. */
+  readonly dead: Record<string, Array<number>>
+  readonly retried: Record<string, Array<number>>
 }
 
 type Topic = DTopic.DTopic<Value>
@@ -37,6 +41,8 @@ const seek = (model: Model<Log>, name: string, last: number) =>
   beforeLast(model, last, (index) => (model.data.cursors[name] = index))
 
 const next = ({ circumstances, data, isOwn, observed }: Model<Log>, name: string) => {
+  const letter = data.retried[name]?.shift()
+  if (letter !== undefined) return [data.messages[letter], false]
   const cursor = data.cursors[name] ?? data.trimmed
   const index = Math.max(cursor, data.trimmed)
   const message = data.messages[index]
@@ -59,14 +65,28 @@ const withPosition = (h: Topic, name: string, use: (position: Key.Stamp) => Work
 
 /** Calls `use` with the index after the message that `next` returns. */
 const afterNext = (model: Model<Log>, name: string, use: (index: number) => void) => {
+  const letter = model.data.retried[name]?.[0]
   const result = next(model, name)
-  if (Array.isArray(result)) use(model.data.cursors[name]!)
+  if (Array.isArray(result)) use(letter === undefined ? model.data.cursors[name]! : letter + 1)
   return result
 }
 
+const addLetters = (letters: Log["dead"], name: string, added: ReadonlyArray<number>) =>
+  void (letters[name] = [...new Set([...(letters[name] ?? []), ...added])].sort((a, b) => a - b))
+
+/** The call creates the subscription, as each call of `withReader` does. */
+const deadOf = ({ data }: Model<Log>, name: string) => {
+  data.cursors[name] ??= data.trimmed
+  return data.dead[name] ?? []
+}
+
+/** A gap before the message would be reported with the next one, which `test/topics` checks. So this seeks over it. */
+const giveUpFirst = (h: Topic, name: string) =>
+  withReader(h, name, ({ seek }) => Effect.andThen(seek("start"), giveUp(h, name)))
+
 export const topic = kind<Topic, Log>({
   declare: ({ name, use, values }) => use(DTopic.make(name, values)),
-  empty: { messages: [], trimmed: 0, cursors: {} },
+  empty: { messages: [], trimmed: 0, cursors: {}, dead: {}, retried: {} },
   staples: ["DTopic.publish", "Subscription.take"],
   rows: {
     contents: read(
@@ -138,13 +158,51 @@ export const topic = kind<Topic, Log>({
     "DTopic.trim to a position": write(
       [reader],
       (h, name) => withPosition(h, name, h.trim),
-      (m, name) => afterNext(m, name, (index) => (m.data.trimmed = index)),
+      (m, name) => afterNext(m, name, (index) => (m.data.trimmed = Math.max(m.data.trimmed, index))),
       { runsOnly: "inTransaction", mayWait: true }
     ),
     "Subscription.remove": write(
       [reader],
       (h, name) => withReader(h, name, ({ remove }) => remove),
-      ({ data }, name) => void delete data.cursors[name],
+      ({ data }, name) => [data.cursors, data.dead, data.retried].forEach((each) => delete each[name]),
+      { runsOnly: "inTransaction" }
+    ),
+    "Subscription.deadLetters after a worker has given up": write(
+      [reader],
+      giveUpFirst,
+      (m, name) => {
+        m.data.cursors[name] = m.data.trimmed
+        const result = afterNext(m, name, (index) => addLetters(m.data.dead, name, [index - 1]))
+        return Array.isArray(result) ? undefined : result
+      },
+      { runsOnly: "inTransaction", mayWait: true }
+    ),
+    "Subscription.deadLetters": write(
+      [reader, between(1, 3)],
+      (h, name, limit) =>
+        withReader(h, name, ({ deadLetters }) =>
+          Effect.map(deadLetters({ limit }), (all) => all.map(({ value }) => Option.getOrThrow(value)))
+        ),
+      (m, name, limit) =>
+        deadOf(m, name)
+          .slice(0, limit)
+          .map((index) => m.data.messages[index]),
+      { runsOnly: "inTransaction" }
+    ),
+    "Subscription.retryDeadLetters": write(
+      [reader, between(1, 3)],
+      (h, name, limit) => withReader(h, name, ({ retryDeadLetters }) => retryDeadLetters(limit)),
+      (m, name, limit) => {
+        const letters = deadOf(m, name).splice(0, limit)
+        addLetters(m.data.retried, name, letters)
+        return letters.length
+      },
+      { runsOnly: "inTransaction" }
+    ),
+    "Subscription.removeDeadLetters": write(
+      [reader, between(1, 3)],
+      (h, name, limit) => withReader(h, name, ({ removeDeadLetters }) => removeDeadLetters(limit)),
+      (m, name, limit) => deadOf(m, name).splice(0, limit).length,
       { runsOnly: "inTransaction" }
     ),
     "Subscription.take": write(

@@ -25,6 +25,7 @@ import { closingLaw } from "./collections/closingLaws.ts"
 import { concurrentLaws } from "./collections/concurrentLaws.ts"
 import { copyLaws } from "./collections/copyLaws.ts"
 import { counterLaws } from "./collections/counterLaws.ts"
+import { deadMessageLaws, storedLetterLaws } from "./collections/deadMessageLaws.ts"
 import { deliveryLaws } from "./collections/deliveryLaws.ts"
 import { emptyLaws } from "./collections/emptyLaws.ts"
 import { exactExportLaws } from "./collections/exactExportLaws.ts"
@@ -100,6 +101,7 @@ const lawsOfAnySchema = {
     ...concurrentLaws,
     ...interruptionLaws,
     ...topicLaws,
+    ...deadMessageLaws,
     ...followLaws,
     ...streamLaws,
     ...longCallLaws,
@@ -139,6 +141,7 @@ export const suite = <E>(name: string, options: Options<E>): void => {
       ...indexUseLaws,
       ...orderLaws,
       ...listenLaws,
+      ...storedLetterLaws,
       ...versionLaws
     ]) {
       it(law.name, { timeout }, () =>

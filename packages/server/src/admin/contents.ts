@@ -93,7 +93,7 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
       return [{ name: "items", count: entry.handle.size, rows }]
     }
     case "DTopic":
-      return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }]
+      return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }, deadOfTopic(entry, fields)]
     case "DCounter":
       return singleValueSection(Effect.map(wholeValue(entry), fields)).map((section) => ({
         ...section,
@@ -172,6 +172,37 @@ const rowBy =
       })
     }
   }
+
+const letterOf = (id: string) =>
+  Effect.map(fromId(Schema.Tuple([Schema.String, Schema.Int, Schema.Int]), id), ([subscription, version, index]) => ({
+    subscription,
+    stamp: new Stamp(version, index)
+  }))
+
+/** The dead letters of all subscriptions of a topic. */
+const deadOfTopic = ({ handle }: EntryOf<"DTopic">, fields: Fields): Section => {
+  const change = (method: "retryDeadLetters" | "removeDeadLetters") => (id: string) =>
+    Effect.flatMap(letterOf(id), ({ stamp, subscription }) =>
+      Effect.map(InspectTopics.deadLettersOf(handle, subscription)[method]([stamp]), isPositive)
+    )
+  return {
+    name: "dead",
+    rows: Effect.fnUntraced(function* ({ cursor }) {
+      const after = cursor === undefined ? undefined : yield* letterOf(cursor)
+      const rows = (yield* InspectTopics.deadLetters(handle, limit + 1, after)).map((letter) => {
+        const [{ stamp, subscription }, row] = [letter, rowBy(fields)(letter)]
+        return {
+          ...row,
+          id: JSON.stringify([subscription, stamp.version, stamp.index]),
+          cells: { subscription, ...row.cells }
+        }
+      })
+      return pageOf(rows)
+    }),
+    retry: change("retryDeadLetters"),
+    remove: change("removeDeadLetters")
+  }
+}
 
 /** The sections that queues and tuple spaces share. */
 const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): ReadonlyArray<Section> => {

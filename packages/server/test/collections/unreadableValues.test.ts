@@ -11,6 +11,7 @@ import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
+import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import * as Collections from "../../src/Collections.ts"
 import { clientOf, oneStore } from "../support/releases.ts"
 import { run } from "../support/served.ts"
@@ -290,10 +291,17 @@ const kinds: Record<string, Kind> = {
   subscription: {
     make: (name, value) => DTopic.make(name, { value }),
     write: (h) => h.publish("wasm"),
+    prepare: (h) => Effect.all([h.subscribe("s", { from: "start" }), giveUp(h, "s"), h.publish("wasm")]),
     open: (h) => h.subscribe("s", { from: "start" }),
     // A remote subscription has no `take`.
     fails: { process: (h) => h.process(() => Effect.void), take: (h) => h.take ?? h.process(() => Effect.void) },
-    works: { seek: (h) => h.seek({ last: 0 }), remove: (h) => h.remove },
+    works: {
+      seek: (h) => h.seek({ last: 0 }),
+      remove: (h) => h.remove,
+      retryDeadLetters: (h) => h.retryDeadLetters(),
+      removeDeadLetters: (h) => h.removeDeadLetters()
+    },
+    failsOnlyRemotely: { deadLetters: (h) => h.deadLetters() },
     // A worker neither fails nor gets a value. `test/topics` checks that it lets other workers try.
     others: "name worker"
   },

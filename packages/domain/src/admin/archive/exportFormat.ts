@@ -9,8 +9,8 @@ import * as FastParser from "../../data/schema/fast/FastParser.ts"
 import type { Layout, Line } from "./Layout.ts"
 import { layoutOf } from "./layouts.ts"
 
-/** The version of the format. */
-const format = 1
+/** The newest version of the format. An export has it only if its content needs that (`Layout.newerRanges`). */
+const format = 2
 
 /** A collection to export or import. */
 export interface PreparedCollection {
@@ -74,7 +74,7 @@ const Heading = Schema.Struct({
 
 export type Heading = typeof Heading.Type
 
-export const FirstLine = Schema.Struct({ weft: Schema.Literal(format), collections: Schema.Array(Heading) })
+export const FirstLine = Schema.Struct({ weft: Schema.Literals([1, format]), collections: Schema.Array(Heading) })
 
 /** Says so if a first line is that of a later format. */
 export const whyTooNew = ({ weft }: Line): string | undefined =>
@@ -82,7 +82,8 @@ export const whyTooNew = ({ weft }: Line): string | undefined =>
     ? `says that the export has format ${weft}, and this version of Weft reads format ${format}. Use a newer Weft`
     : undefined
 
-export const firstLine = (collections: ReadonlyArray<Heading>): string => JSON.stringify({ weft: format, collections })
+export const firstLine = (collections: ReadonlyArray<Heading>, isNewer: boolean): string =>
+  JSON.stringify({ weft: isNewer ? format : 1, collections })
 
 /** The last line. Without it the file is incomplete. */
 export const endLine = JSON.stringify({ end: true })

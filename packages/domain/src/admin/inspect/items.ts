@@ -56,7 +56,7 @@ const firstCellsUnder = (start: Key, limit: number) => ({ start, end: prefixEnd(
 // The cast is right, because the stamp is the only object in the key of an item.
 const stampOf = (key: Key) => decodeFrom(key, 0).findLast((part) => typeof part === "object") as Stamp
 
-const summarizeItem = ({ key, value }: Item): Found => {
+export const summarizeItem = ({ key, value }: Item): Found => {
   const { deliveries, error } = historyOf(value)
   return { version: stampOf(key).version, failure: error, deliveries }
 }

@@ -18,6 +18,7 @@ import * as InboxCells from "../../core/InboxCells.ts"
 import { type KeySpan, keysWithin } from "../../core/keys/Key.ts"
 import { encode } from "../../core/keys/KeyCodec.ts"
 import { toCounter } from "../../core/values/Value.ts"
+import { lettersOf } from "../../data/collections/topic/Backlog.ts"
 import { subscriptionPrefixOf } from "../../data/collections/topic/Cursor.ts"
 import { revisionKey } from "../../data/schema/registry/revision.ts"
 import { Store } from "../../stm/store/Store.ts"
@@ -158,7 +159,7 @@ const probeOfQueue = (name: string): Probe =>
 
 /** The subscriptions are read only so that the store can report a corrupted one. */
 const probeOfTopic = (name: string): Probe =>
-  requireNoWork(name, [keysWithin(encode([name, true]))], {
+  requireNoWork(name, [encode([name, true]), lettersOf(name, "dead"), lettersOf(name, "retried")].map(keysWithin), {
     keys: [],
     ranges: [keysWithin(subscriptionPrefixOf(encode([name, false])))],
     judge: () => ({ isEmpty: true })

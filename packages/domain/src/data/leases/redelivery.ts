@@ -110,7 +110,10 @@ export const afterDelivery = (
 }
 
 /** `subject` names a collection and its item or tuple, as the log of a worker does. */
-export const warnOfDeadLetter = (subject: string, { deliveries, error }: DeliveryHistory): Effect.Effect<void> =>
+export const warnOfDeadLetter = (
+  subject: string,
+  { deliveries, error }: Pick<DeliveryHistory, "deliveries" | "error">
+): Effect.Effect<void> =>
   Effect.logWarning(
     `${subject} is a dead letter after delivery ${deliveries}. \`retryDeadLetters\` requeues it. ${error}`
   )

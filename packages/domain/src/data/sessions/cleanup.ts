@@ -4,10 +4,11 @@
  * When a session ends, any process may run its actions, even a process with more permissions than the session's user.
  * So a user could write an action that changes cells which are forbidden to that user. To prevent that, a server checks
  * each new action against this table. For that check, `prefixes` must name all that `run` writes.
+ * The lock of a subscription is the exception, because it needs the permission to write the whole topic.
  */
 import * as Schema from "effect/Schema"
 import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
-import { isOfSubscription, warnOfDeadWorker } from "../collections/topic/deadWorkers.ts"
+import { afterDeadWorker, isOfSubscription } from "../collections/topic/deadWorkers.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as LockCells from "../../core/locks/LockCells.ts"
@@ -101,7 +102,7 @@ const kinds: Kinds = {
     prefixes: ({ nodes, tree }) => LockCells.ticketPrefixesOf(tree, nodes),
     run: (tx, action, key) => {
       for (const ticket of LockCells.ticketKeys(action.tree, action.nodes, LockCells.stampOf(key))) tx.delete(ticket)
-      if (isOfSubscription(action) && !isPlanned(tx, key)) tx.onCommit({ effect: warnOfDeadWorker(action) })
+      if (isOfSubscription(action) && !isPlanned(tx, key)) afterDeadWorker(tx, action, LockCells.stampOf(key))
     }
   },
   // Deletes one ticket from a wait queue.

@@ -124,6 +124,22 @@ const checkRedeliveries = ({ delayed }: InspectItems.Items, noun: string): Findi
   return finding && { ...finding, ...causeOf(worst!.failure) }
 }
 
+const deadLetters = (
+  dead: ReadonlyArray<InspectItems.Found>,
+  track: Track | undefined,
+  nowMillis: number,
+  more = ""
+): Finding => {
+  const failure = dead.at(-1)?.failure
+  return {
+    kind: "failing",
+    level: "error",
+    list: "dead",
+    message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}${more}`,
+    ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
+  }
+}
+
 /**
  * Checks the handlers of a queue or a tuple space: for dead letters, failures, and items that are held too long.
  * `hasBacklog` says that work waits whose end will free capacity.
@@ -138,7 +154,6 @@ const checkHandlers = Effect.fnUntraced(function* (
   const { nowMillis, past } = context
   const { dead, inFlight } = items
   const track = past.of("handler", collection)
-  const failure = dead.at(-1)?.failure
   const isBlocking =
     dead.length > 0 && inFlight.length === 0 && !hasBacklog && (yield* isStillFull(context, collection))
   const blocking = isBlocking ? ". It is full, and blocks producers until dead letters are retried or removed" : ""
@@ -152,14 +167,7 @@ const checkHandlers = Effect.fnUntraced(function* (
   const command = `weft ${noun === "tuple" ? "tuple" : "queue"} retry-delayed ${shellWord(collection)}`
   const endBackoffs = `\`${command}\` ends the backoffs`
   return [
-    dead.length > 0 &&
-      ({
-        kind: "failing",
-        level: "error",
-        list: "dead",
-        message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}${blocking}`,
-        ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
-      } satisfies Finding),
+    dead.length > 0 && deadLetters(dead, track, nowMillis, blocking),
     failing && isInBackoff ? { ...withAdvice(failing, endBackoffs), list: "delayed" } : failing,
     unreadable(context, collection, noun),
     inFlight.length > 0 && checkHanging(track, "handler", nowMillis),
@@ -235,7 +243,25 @@ export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext,
   return problems
 })
 
-export const subscriptionProblems = (
+/**
+ * Finds the problems of a topic's subscriptions. One that is stuck is reported beside its dead letters, because those may
+ * be old.
+ */
+export const topicProblems = (
+  context: CheckContext,
+  collection: string,
+  subscriptions: ReadonlyArray<Subscription>,
+  dead: ReadonlyMap<string, ReadonlyArray<InspectItems.Found>>
+): ReadonlyArray<Problem> => [
+  ...Array.from(dead, ([name, letters]): Problem => {
+    const finding = deadLetters(letters, context.past.of("handler", collection, name), context.nowMillis)
+    const advice = `\`weft topic list ${shellWord(collection)} ${shellWord(name)} --dead\` lists them`
+    return { subject: "subscription", collection, name, ...withAdvice(finding, advice) }
+  }),
+  ...subscriptions.flatMap((each) => subscriptionProblems(context, collection, each))
+]
+
+const subscriptionProblems = (
   { nowMillis, past }: CheckContext,
   collection: string,
   { lagMillis, name, next }: Subscription

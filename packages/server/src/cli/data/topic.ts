@@ -1,16 +1,27 @@
-/** The command `weft topic`. It publishes and prints messages, and inspects and moves subscriptions. */
+/** The command `weft topic`. It publishes and prints messages, moves subscriptions, and handles their dead letters. */
 import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
-import { skipMessage } from "@weft/domain/internal"
+import { InspectTopics, skipMessage } from "@weft/domain/internal"
 import { subscriptionsOf } from "../../admin/status.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, target } from "../common.ts"
-import { reveal, withDefault } from "../flags.ts"
+import { limit, printPage, reveal, withDefault } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
 import { printLine, printRows } from "../output.ts"
+import { deadCommands, listFlags, rowsOf } from "./work.ts"
+
+const subscription = Argument.String("subscription").pipe(Argument.withDescription("The name of the subscription"))
+
+const openLetters = (name: string, subscription?: string) =>
+  Effect.map(open(name, "DTopic"), ({ handle, toJson }) => ({
+    topic: handle,
+    handle: InspectTopics.deadLettersOf(handle, subscription!),
+    toJson
+  }))
 
 const publish = Command.make(
   "publish",
@@ -43,12 +54,28 @@ const lag = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Prints how far each subscription is behind"))
 
+const list = Command.make(
+  "list",
+  { ...target, name, subscription, dead: listFlags.dead, limit, reveal },
+  Effect.fnUntraced(function* ({ dead, json, limit, name, subscription }) {
+    const letters = yield* openLetters(name, subscription)
+    const rows = dead
+      ? rowsOf(letters, yield* letters.handle.deadLetters({ limit }))
+      : (yield* InspectTopics.unread(letters.topic, subscription, limit)).map(({ id, value }) =>
+          Result.isSuccess(value)
+            ? { id, value: letters.toJson(value.success) }
+            : { id, unreadable: value.failure.message }
+        )
+    yield* printPage(json, rows, limit)
+  }, inStore)
+).pipe(Command.withDescription("Prints the messages that a subscription has not read, without moving it"))
+
 const skip = Command.make(
   "skip",
   {
     ...target,
     name,
-    subscription: Argument.String("subscription").pipe(Argument.withDescription("The name of the subscription")),
+    subscription,
     message: Argument.String("message").pipe(
       Argument.withDescription("The id of its next message, such as 12.0, from the log or `weft topic lag`")
     )
@@ -60,6 +87,13 @@ const skip = Command.make(
 ).pipe(Command.withDescription("Moves a subscription past its next message, without handling it"))
 
 export const topic = Command.make("topic").pipe(
-  Command.withDescription("Publishes and prints messages"),
-  Command.withSubcommands([publish, onlyReads(watch), onlyReads(lag), skip])
+  Command.withDescription("Publishes and prints messages, and manages subscriptions"),
+  Command.withSubcommands([
+    publish,
+    onlyReads(watch),
+    onlyReads(lag),
+    onlyReads(list),
+    skip,
+    ...deadCommands(openLetters, { subscription })
+  ])
 )

@@ -1,6 +1,6 @@
 /**
- * What `weft queue` and `weft tuple` share: the lists of leased, delayed and dead work, and the commands that retry and
- * remove it.
+ * What `weft queue`, `weft tuple` and `weft topic` share: the lists of leased, delayed and dead work, and the commands
+ * that retry and remove it.
  */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -25,7 +25,11 @@ export const listFlags = {
   limit
 }
 
-type Letters = Pick<Work, "handle" | "toJson">
+interface Letters extends Pick<Work, "toJson"> {
+  readonly handle: Omit<Work["handle"], "retryDelayed">
+}
+
+type Open<A> = Effect.Effect<A, CliError.UserError | StoreError, Store>
 
 /** Selects items or tuples by the JSON that the command line prints for them. */
 export type Filter = (json: unknown) => boolean
@@ -52,6 +56,16 @@ const search = Effect.fnUntraced(function* <A>(
   }
 })
 
+export const rowsOf = ({ toJson }: Letters, found: ReadonlyArray<Listed>) =>
+  found.map(({ deliveries, dueMillis, failure, holder, unreadable, value }) => ({
+    holder,
+    due: dueMillis === undefined ? undefined : dateOf(dueMillis),
+    deliveries,
+    failure,
+    value: Option.getOrUndefined(Option.map(value, toJson)),
+    unreadable
+  }))
+
 const searchDead = ({ handle }: Letters, isWanted: (each: Listed) => boolean, limit: number) =>
   search<Listed>((limit, last) => handle.deadLetters({ limit, after: last?.stamp }), isWanted, limit)
 
@@ -74,14 +88,7 @@ export const undeliveredRows = Effect.fnUntraced(function* (
   const found: ReadonlyArray<Listed> = dead
     ? yield* searchDead(work, mayMatch, limit)
     : yield* delayed ? searchCells(work.delayed) : Effect.flatMap(searchCells(work.inFlight), withHolders)
-  return found.map(({ deliveries, dueMillis, failure, holder, unreadable, value }) => ({
-    holder,
-    due: dueMillis === undefined ? undefined : dateOf(dueMillis),
-    deliveries,
-    failure,
-    value: Option.getOrUndefined(Option.map(value, work.toJson)),
-    unreadable
-  }))
+  return rowsOf(work, found)
 })
 
 const defaultDeadLimit = 100
@@ -104,22 +111,25 @@ const selectDead = Effect.fnUntraced(function* (work: Letters, limit: number, fi
   return found.map(({ stamp }) => stamp)
 })
 
-/**
- * Makes the commands `retry`, `remove-dead` and `retry-delayed`. With `filter`, the first two have an argument that
- * selects dead letters.
- */
-export const workCommands = (
-  open: (name: string) => Effect.Effect<Letters, CliError.UserError | StoreError, Store>,
-  filter?: Argument.Argument<Filter | undefined>
+interface DeadArguments {
+  /** Selects dead letters. */
+  readonly filter?: Argument.Argument<Filter | undefined> | undefined
+  readonly subscription?: Argument.Argument<string>
+}
+
+/** Makes the commands `retry` and `remove-dead`. */
+export const deadCommands = (
+  open: (name: string, subscription?: string) => Open<Letters>,
+  { filter, subscription }: DeadArguments
 ) => {
   const command = (word: string, method: "retryDeadLetters" | "removeDeadLetters", result: string, help: string) =>
     Command.make(
       word,
-      { ...target, name, limit: deadLimit, ...(filter && { filter, reveal }) },
-      Effect.fnUntraced(function* ({ filter, json, limit: given, name, ...options }) {
+      { ...target, name, ...(subscription && { subscription }), limit: deadLimit, ...(filter && { filter, reveal }) },
+      Effect.fnUntraced(function* ({ filter, json, limit: given, name, subscription, ...options }) {
         const limit = Option.getOrElse(given, () => defaultDeadLimit)
         const write = Effect.gen(function* () {
-          const work = yield* open(name)
+          const work = yield* open(name, subscription)
           const hasMore =
             Option.isNone(given) && (yield* searchDead(work, isSelected(work, filter), limit + 1)).length > limit
           return { hasMore, count: yield* work.handle[method](yield* selectDead(work, limit, filter)) }
@@ -129,6 +139,17 @@ export const workCommands = (
         if (hasMore) return yield* refuse(`Stopped after ${limit}, and more are left. Run it again, or add --limit.`)
       }, showStoreError)
     ).pipe(Command.withDescription(help))
+  return [
+    command("retry", "retryDeadLetters", "retried", "Requeues dead letters"),
+    command("remove-dead", "removeDeadLetters", "removed", "Deletes dead letters permanently, oldest first")
+  ]
+}
+
+/** Makes the command `retry-delayed`, and the `deadCommands`. */
+export const workCommands = (
+  open: (name: string) => Open<Pick<Work, "handle" | "toJson">>,
+  filter?: DeadArguments["filter"]
+) => {
   const retryDelayed = Command.make(
     "retry-delayed",
     { ...target, name },
@@ -137,9 +158,5 @@ export const workCommands = (
       yield* printRows(json, [{ retried: yield* handle.retryDelayed() }])
     }, inStore)
   ).pipe(Command.withDescription("Ends the backoffs of all that has failed or crashed, so that it starts now"))
-  return [
-    retryDelayed,
-    command("retry", "retryDeadLetters", "retried", "Requeues dead letters"),
-    command("remove-dead", "removeDeadLetters", "removed", "Deletes dead letters permanently, oldest first")
-  ]
+  return [retryDelayed, ...deadCommands((name) => open(name), { filter })]
 }

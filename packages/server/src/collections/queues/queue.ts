@@ -20,7 +20,7 @@ import type { OwnConnection } from "../../client/ownConnection.ts"
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
-import { deadLetterFields, deadLetterMethods, deadLetterTable } from "../leases/deadLetters.ts"
+import { deadLetterMethods, deadLetterTable, undeliveredList } from "../leases/deadLetters.ts"
 import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leases/exchanges.ts"
 import { limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
@@ -68,14 +68,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     ...timeToLive
   }
   /** `schema` is the number of the schema that the item was written under. `bytes` is the item as it is stored. */
-  const undelivered = Schema.Array(
-    Schema.Struct({
-      ...deadLetterFields(value),
-      dueMillis: Schema.UndefinedOr(Schema.Number),
-      schema: Schema.Int,
-      bytes: Schema.Uint8ArrayFromBase64
-    })
-  )
+  const undelivered = undeliveredList(value)
   const between = { min: Schema.Int, max: Schema.Int }
   return {
     offer: rpc(
@@ -117,7 +110,7 @@ const queueTable = <A>(h: LocalQueue<A>, value: Wire<A>) => {
     ...clearTable(h),
     delayed: rpc("read", limitField, undelivered, (p) => h.delayed(p)),
     ...retryDelayedTable(() => h.retryPage),
-    ...deadLetterTable(() => h, wire<ReadonlyArray<Undelivered<A>>>(undelivered)),
+    ...deadLetterTable(() => h, undelivered),
     ...exchangeTable(leaseSchemasOf(value), {}, (request) => h.forClients.exchange(request)),
     park: rpc("wait", schemaDigestField, Schema.Void, (p) => h.forClients.untilItem(p.schemaDigest), leasing),
     requeue: requeueCall({ needsPermission: false }),

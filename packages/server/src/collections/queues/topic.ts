@@ -6,6 +6,8 @@ import * as Equal from "effect/Equal"
 import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
+import type { Undelivered } from "@weft/domain/DQueue"
+import type { Stamp } from "@weft/domain/Key"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
@@ -20,6 +22,9 @@ import {
   asHandler,
   callSite,
   Definition,
+  type Delivered,
+  type DeliveryEvent,
+  maxErrorCharacters,
   messageAnnotations,
   messageOf,
   requireKnownOptions,
@@ -31,23 +36,39 @@ import {
 } from "@weft/domain/internal/client"
 import { beginWait } from "../../client/outageRetries.ts"
 import { isOutage } from "@weft/domain/internal/errors"
+import { deadLetterMethods, deadLetterTable, undeliveredList } from "../leases/deadLetters.ts"
 import { connectionStateOf } from "../leases/remoteHandlers.ts"
 import { Grant, requestFields, requesting } from "../locks/fields.ts"
 import { anyLock, type Queue } from "../locks/RemoteHold.ts"
 import { releaseCall } from "../locks/sessionTable.ts"
 
-/** A client sends this many characters of a handler's error. */
-const maxErrorCharacters = 1_000
-
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
+const deliveries = Schema.Natural.check(Schema.isGreaterThan(0))
+const DeliveredWire = Schema.Struct({
+  deliveries: Schema.Int,
+  isRunning: Schema.Boolean,
+  failingMillis: Schema.Finite,
+  waitMillis: Schema.Finite
+})
+const EventWire = Schema.Union([
+  Schema.Struct({ _tag: Schema.Literals(["Begun", "Cancelled"]), deliveries }),
+  Schema.TaggedStruct("Failed", { deliveries, backoffMillis: Schema.Finite }),
+  Schema.TaggedStruct("Dead", { deliveries, error: Schema.String })
+])
+
+type Call<A> = Effect.Effect<A, StoreError, any>
+
 /** The internal methods of a real topic that the server needs. */
 interface LocalTopic<A> extends DTopic<A, any> {
-  readonly subscription: (
-    name: string,
-    keepsEpoch?: boolean
-  ) => Pick<Subscription<A, any>, "remove" | "seek" | "take"> & {
+  readonly subscription: (name: string) => Omit<Subscription<A, any>, "name" | "worker"> & {
+    readonly next: Call<{ readonly message: Message<A>; readonly delivered: Delivered | undefined }>
+    readonly takeHandled: (handled: {
+      readonly position: Stamp
+      readonly hasMissed?: boolean | undefined
+    }) => Call<Message<A>>
+    readonly record: (position: Stamp, event: DeliveryEvent) => Call<void>
     readonly nextId: (known?: string) => Effect.Effect<string, StoreError, any>
     readonly countHandler: (exit: Exit.Exit<void, string>, millis: number) => Effect.Effect<void, StoreError, any>
   }
@@ -78,7 +99,7 @@ const lockTable = (h: DTopic<any, any>) => {
   }
 }
 
-/** The operations by which a client tells how its handler has ended. Both count that for the reports. */
+/** The operations by which a client tells how its handler has ended. `done` and `failed` count for the reports. */
 const handlerTable = (h: LocalTopic<any>) => {
   const name = Schema.String
   return {
@@ -89,10 +110,10 @@ const handlerTable = (h: LocalTopic<any>) => {
       { name, millis: omittable(Schema.Int), position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
       Schema.Void,
       (p, server) => {
-        const { countHandler, take } = h.subscription(p.name, p.hasMissed === false)
+        const { countHandler, takeHandled } = h.subscription(p.name)
         // Takes the next message. If there is none, or it is another one, the transaction would wait. `orNone` then
         // undoes the take instead.
-        const taken = Effect.flatMap(take, ({ position }) =>
+        const taken = Effect.flatMap(takeHandled(p), ({ position }) =>
           server.check(Equal.equals({ ...position }, { ...p.position }))
         )
         // Not all clients of protocol 1 report their handlers.
@@ -106,6 +127,9 @@ const handlerTable = (h: LocalTopic<any>) => {
           )
         )
       }
+    ),
+    record: rpc("write", { name, position: StampWire, event: EventWire }, Schema.Void, (p) =>
+      h.subscription(p.name).record(p.position, p.event)
     ),
     failed: rpc(
       "read",
@@ -144,12 +168,18 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     subscribe: rpc("write", { ...name, ...from }, Schema.Void, (p) =>
       Effect.asVoid(h.subscribe(p.name, { from: p.from }))
     ),
-    next: rpc("wait", name, message, (p) => h.subscription(p.name).take),
+    next: rpc("wait", name, Schema.Struct({ ...message.fields, delivered: Schema.optionalKey(DeliveredWire) }), (p) =>
+      Effect.map(h.subscription(p.name).next, ({ delivered, message }) => ({
+        ...message,
+        ...(delivered && { delivered })
+      }))
+    ),
     nextId: rpc("wait", { ...name, known: Schema.optional(Schema.String) }, Schema.String, (p) =>
       h.subscription(p.name).nextId(p.known)
     ),
     ...lockTable(h),
     ...handlerTable(h),
+    ...deadLetterTable((p) => h.subscription(p.name), undeliveredList(value), name),
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
     unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
@@ -178,13 +208,13 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
 /** Returns how a client reads the next message of a subscription, and how it runs a handler with one. */
 const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, remote: RemoteShape, name: string) => {
   const received = Effect.zip(pinnedTo(remote, beginWait(connection, send("next", { name }))), Clock.Clock)
-  const next = Effect.map(received, ([message, clock]) => {
+  const next = Effect.map(received, ([{ delivered, ...message }, clock]) => {
     const [{ hasMissed, position }, beganMillis] = [message, steadyMillis(clock)]
     const done = Effect.suspend(() =>
       send("done", { name, position, hasMissed, millis: Math.round(steadyMillis(clock) - beganMillis) })
     )
     // Idempotent, so it is also repeated after `CommitUnknown`.
-    return { message, acknowledge: remote.outages.retry(pinnedTo(remote, done), isOutage) }
+    return { message, delivered, acknowledge: remote.outages.retry(pinnedTo(remote, done), isOutage) }
   })
   /** A failure is reported in the background, so that the handler's caller does not wait in an outage. */
   const handle = <B, E, R>(
@@ -225,6 +255,8 @@ const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, n
     label: subscriptionLabelOf(topic, name),
     next,
     nextId: (known?: string) => pinnedTo(remote, beginWait(connection, send("nextId", { name, known }))),
+    record: (position: Stamp, event: DeliveryEvent) =>
+      remote.outages.retry(pinnedTo(remote, send("record", { name, position, event })), isOutage),
     withLock: anyLock(queue, (request) => pinnedTo(remote, send("lock", { name, ...request }))).withLock,
     outages: remote.outages,
     grace: Effect.map(remote.session(store), (session) => session.connection.grace),
@@ -238,15 +270,19 @@ const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, n
       const definition = Definition.ofHandler(topic, handler, callSite(), "topic")
       const state = { name: topic, label: source.label, ...connectionStateOf(pinned) }
       return Effect.suspend(() =>
-        new SubscriptionWorker(source).run(definition, options, (leases, worker) =>
+        new SubscriptionWorker(source, options).run(definition, (leases, worker) =>
           runItemWorker(
             { ...state, ...leases },
-            ({ deliveries, message }) => handle(handler, message, deliveries),
+            ({ deliveries, message }) => handle(() => handler(message, { deliveries }), message, deliveries),
             worker
           )
         )
       )
     },
+    // The cast is right, because each of these operations has the same payload as a queue's, and the name.
+    ...deadLetterMethods<Undelivered<A>>((operation, payload) =>
+      pinnedTo(remote, send(operation, { ...payload, name } as never))
+    ),
     seek: (to) => pinnedTo(remote, send("seek", { name, to })),
     remove: pinnedTo(remote, send("unsubscribe", { name }))
   }

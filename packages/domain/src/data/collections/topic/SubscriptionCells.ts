@@ -1,22 +1,39 @@
 /** The cells of a topic's subscriptions, and the operations on them that decode no message. */
-import type * as Effect from "effect/Effect"
+import * as Effect from "effect/Effect"
 import type * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import { invalidInput } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
-import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { type Key, keysWithin, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { fromCounter } from "../../../core/values/Value.ts"
-import { retry, type TxView } from "../../../stm/kernel/TxView.ts"
+import { withDeliveries, withoutExpiry } from "../../../core/values/ValueMetadata.ts"
+import { addFenceCheck } from "../../../stm/fences/writeFences.ts"
+import { limitsOf } from "../../../stm/kernel/refusals.ts"
+import { type Item, retry, type TxView } from "../../../stm/kernel/TxView.ts"
 import { countHandlerOfClient } from "../../../stm/operations/counted.ts"
+import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import type { Store } from "../../../stm/store/Store.ts"
+import { DeadLetters } from "../../leases/DeadLetters.ts"
+import { warnOfDeadLetter } from "../../leases/redelivery.ts"
 import { KeyOf } from "../../schema/keys/Key.ts"
 import type { Collection } from "../base/Collection.ts"
 import * as Description from "../base/Description.ts"
 import { liveItems } from "../base/Items.ts"
+import { Backlog, type Unread } from "./Backlog.ts"
 import { type Cursor, cursorOf, cursorValue, positionOf, subscriptionPrefixOf } from "./Cursor.ts"
 import { idOf, labelOf, noMessage } from "./messageIds.ts"
-import { Retention } from "./Retention.ts"
+import type { Delivered, DeliveryEvent } from "./MessageRetries.ts"
+import { maxPageMessages, Retention } from "./Retention.ts"
+
+type Call<A> = Effect.Effect<A, StoreError, any>
+
+/** What a subscription can do with its dead letters. */
+type DeadLetterMethods<A> = {
+  readonly deadLetters: DeadLetters<A>["list"]
+  readonly retryDeadLetters: DeadLetters<A>["retry"]
+  readonly removeDeadLetters: DeadLetters<A>["remove"]
+}
 
 export class SubscriptionCells {
   /** Prefix of the cells with the cursors of subscriptions: `(name, false, "subscription", subscription)`. */
@@ -43,20 +60,24 @@ export class SubscriptionCells {
     return this.base.meta + encodePart("epoch") + this.cursorKey(subscription).slice(this.prefix.length)
   }
 
+  backlog(subscription: string): Backlog {
+    return new Backlog(this.base.name, subscription)
+  }
+
   /** Throws if the subscription was removed. */
   cursorIn(tx: TxView, subscription: string): Cursor {
     const cursor = tx.get(this.cursorKey(subscription))
     if (cursor !== undefined) return cursorOf(cursor)
     throw invalidInput(
-      `The subscription ${JSON.stringify(subscription)} of topic ${JSON.stringify(this.base.name)} was removed. Nothing was done. Subscribe again`
+      `The subscription ${JSON.stringify(subscription)} of topic ${JSON.stringify(this.base.name)} was removed, or never existed. Nothing was done. Subscribe again`
     )
   }
 
   /** Returns the id of a subscription's next message, or `noMessage`. Waits for as long as that is `known`. */
   nextId(subscription: string, known?: string): Effect.Effect<string, StoreError, any> {
     return this.base.operation("nextId", (tx) => {
-      const next = this.nextCursor(tx, subscription)
-      const id = next === undefined ? noMessage : idOf(positionOf(next))
+      const next = this.next(tx, subscription)
+      const id = next === undefined ? noMessage : idOf(positionOf(next.cursor))
       if (id === known) throw retry
       return id
     })
@@ -81,14 +102,120 @@ export class SubscriptionCells {
       const refuse = (why: string) =>
         invalidInput(`${labelOf(this.base.name, subscription)} ${why}. Nothing was skipped. See \`weft topic lag\``)
       if (tx.get(key) === undefined) throw refuse("does not exist")
-      const next = this.nextCursor(tx, subscription)
+      const next = this.next(tx, subscription)
       if (next === undefined) throw refuse("has no unread message")
-      const nextId = idOf(positionOf(next))
+      const nextId = idOf(positionOf(next.cursor))
       if (nextId !== id) throw refuse(`is at message ${nextId}, not at ${id}`)
-      // No handler has dealt with a gap before the skipped message, so the following message must report it.
-      if (this.hasGapBefore(tx, subscription, next)) tx.set(this.epochKey(subscription), fromCounter(-1))
-      tx.set(key, cursorValue(next))
+      this.pass(tx, subscription, next)
     })
+  }
+
+  /** Moves past a message that no handler has finished. */
+  private pass(tx: TxView, subscription: string, next: Unread): void {
+    const backlog = this.backlog(subscription)
+    if (next.slot === "letter") return backlog.removeLetter(tx, next)
+    // No handler has dealt with a gap before this message, so the following message must report it.
+    if (this.hasGapBefore(tx, subscription, next.cursor)) tx.set(this.epochKey(subscription), fromCounter(-1))
+    backlog.setCount(tx, "message", undefined)
+    tx.set(this.cursorKey(subscription), cursorValue(next.cursor))
+  }
+
+  /** Stores an event of a message's delivery. Does nothing if the subscription has moved since, or was removed. */
+  record(subscription: string, cursorAt: () => Cursor, event: DeliveryEvent): Call<void> {
+    return this.base.operation("process.record", (tx) => {
+      const [backlog, cursor, { deliveries }] = [this.backlog(subscription), cursorAt(), event]
+      tx.prefetch([this.cursorKey(subscription), backlog.key], [])
+      if (tx.get(this.cursorKey(subscription)) === undefined) return
+      const next = backlog.letterAt(tx, cursor) ?? this.nextMessage(tx, subscription)
+      if (next?.cursor !== cursor) return
+      const before = backlog.countOf(tx, next)
+      // A `seek` has reset the count.
+      if ((before?.deliveries ?? 0) < deliveries - 1) return
+      this.checkNotDropped(tx)
+      if (event._tag === "Dead") return this.bury(tx, subscription, next, event)
+      const { firstFailedMillis = tx.nowMillis() } = before ?? {}
+      backlog.setCount(tx, next.slot, {
+        cursor,
+        firstFailedMillis,
+        deliveries: event._tag === "Cancelled" ? deliveries - 1 : deliveries,
+        isRunning: event._tag === "Begun",
+        dueMillis: event._tag === "Failed" ? tx.nowMillis() + event.backoffMillis : undefined
+      })
+    })
+  }
+
+  /** Returns the count of a message for a worker, or `undefined` if it has none. */
+  delivered(tx: TxView, backlog: Backlog, next: Pick<Unread, "cursor" | "slot">): Delivered | undefined {
+    const count = backlog.countOf(tx, next)
+    if (count === undefined) return undefined
+    const now = tx.nowMillis()
+    const { deliveries, dueMillis = now, firstFailedMillis = now, isRunning = false } = count
+    return { deliveries, isRunning, failingMillis: now - firstFailedMillis, waitMillis: dueMillis - now }
+  }
+
+  /** Makes a dead letter. If its error or its count would make it too large for the store, it goes without. */
+  private bury(
+    tx: TxView,
+    subscription: string,
+    next: Unread,
+    { deliveries, error }: DeliveryEvent & { _tag: "Dead" }
+  ) {
+    const plain = withoutExpiry(next.value)
+    const letters = [withDeliveries(plain, deliveries, error), withDeliveries(plain, deliveries)]
+    this.pass(tx, subscription, next)
+    const letter = letters.find(({ size }) => size <= limitsOf(tx).valueBytes) ?? plain
+    tx.set(this.backlog(subscription).dead + next.cursor, letter)
+    const subject = `${labelOf(this.base.name, subscription)}: message ${idOf(positionOf(next.cursor))}`
+    tx.onCommit({ effect: warnOfDeadLetter(subject, { deliveries, error }) })
+  }
+
+  /** A letter that is written while its topic is being dropped might stay. */
+  private checkNotDropped(tx: TxView): void {
+    addFenceCheck(tx, this.base.registration.fenceIn(tx.store))
+  }
+
+  /** An earlier release removes a subscription without its dead letters. These can still be listed and removed. */
+  deadLettersOf<A>(subscription: string): DeadLetterMethods<A> {
+    const letters = this.base.operation("deadLetters", (tx) => {
+      const isRemoved = tx.get(this.cursorKey(subscription)) === undefined
+      const backlog = this.backlog(subscription)
+      const prefix = backlog.dead
+      if (isRemoved && tx.range({ ...keysWithin(prefix), limit: 1 }).length === 0) this.cursorIn(tx, subscription)
+      const requeue = (tx: TxView, items: ReadonlyArray<Item>) => {
+        this.cursorIn(tx, subscription)
+        this.checkNotDropped(tx)
+        for (const { key, value } of items) backlog.addLetter(tx, key.slice(prefix.length), value)
+      }
+      return new DeadLetters<A>(this.base, {
+        label: `topic ${JSON.stringify(this.base.name)}`,
+        prefix,
+        stampOf: (key) => positionOf(key.slice(prefix.length)),
+        requeue,
+        remove: (tx, key) => tx.delete(key)
+      })
+    })
+    return {
+      deadLetters: (page) => Effect.flatMap(letters, ({ list }) => list(page)),
+      retryDeadLetters: (...which) => Effect.flatMap(letters, ({ retry }) => retry(...which)),
+      removeDeadLetters: (...which) => Effect.flatMap(letters, ({ remove }) => remove(...which))
+    }
+  }
+
+  /** Deletes the letters in steps. The last step deletes the subscription, so an interruption leaves no letter alone. */
+  remove(subscription: string): Call<void> {
+    const step = inSmallSteps(maxPageMessages, (limit) =>
+      this.base.operation("unsubscribe", (tx) => {
+        const keys = [this.cursorKey(subscription), this.epochKey(subscription)]
+        const { dead, key, retried } = this.backlog(subscription)
+        const ranges = [dead, retried].map((prefix) => ({ ...keysWithin(prefix), limit }))
+        tx.prefetch([], ranges)
+        const letters = ranges.flatMap((range) => tx.range(range))
+        for (const letter of letters) tx.delete(letter.key)
+        if (letters.length < limit) for (const each of [...keys, key]) tx.delete(each)
+        return letters.length < limit
+      })
+    )
+    return Effect.asVoid(Effect.repeat(step, { until: (isDone) => isDone }))
   }
 
   /** Whether unread messages before `next` were removed, or have expired. */
@@ -98,10 +225,19 @@ export class SubscriptionCells {
     return new Retention(this.base).removedUpTo(tx) > cursor || tx.range(expired).length > 0
   }
 
-  private nextCursor(tx: TxView, subscription: string): Cursor | undefined {
+  /** Returns what a subscription reads next. Throws if it was removed. */
+  next(tx: TxView, subscription: string): Unread | undefined {
+    const backlog = this.backlog(subscription)
+    tx.prefetch([this.cursorKey(subscription), backlog.key], [])
+    this.cursorIn(tx, subscription)
+    return backlog.nextLetter(tx) ?? this.nextMessage(tx, subscription)
+  }
+
+  private nextMessage(tx: TxView, subscription: string): Unread | undefined {
     const { items } = this.base
     const unread = { start: successor(items + this.cursorIn(tx, subscription)), end: prefixEnd(items), limit: 1 }
-    return liveItems(this.base, tx, unread)[0]?.key.slice(items.length)
+    const [first] = liveItems(this.base, tx, unread)
+    return first && { ...first, slot: "message", cursor: first.key.slice(items.length) }
   }
 }
 

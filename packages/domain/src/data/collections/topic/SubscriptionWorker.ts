@@ -8,12 +8,17 @@
  *
  * The lock fences the reads and acknowledgements. Of the handler, it fences only the writes (`fencingWrites`), because a
  * client under a lock can make no call to a partition. The handler is also interrupted when the lock's session ends.
+ *
+ * The store counts the deliveries of a message (`Backlog.ts`), so the next holder of the lock continues the count.
  */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import { isOutage } from "../../../backend/errors.ts"
+import * as Schedule from "effect/Schedule"
+import { invalidInput, isOutage } from "../../../backend/errors.ts"
 import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
 import type { Outages } from "../../../backend/Outages.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
@@ -24,11 +29,20 @@ import { fenceNextPart } from "../../../stm/fences/ambientFences.ts"
 import { type Fence, Fences, fencesIn } from "../../../stm/fences/LockFences.ts"
 import { endRegion, type Region } from "../../../stm/interop/asyncContext.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
+import { crashMessage } from "../../leases/crashes.ts"
 import { type GraceOptions, retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { logOnFailure } from "../../leases/workerLifecycle.ts"
 import type { SlotLeases } from "../../leases/SlotLeases.ts"
 import type { ItemWorker } from "../../leases/workerSlots.ts"
 import { idOf, noMessage } from "./messageIds.ts"
+import {
+  defaultBackoffMillis,
+  type Delivered,
+  type DeliveryEvent,
+  type FailedDelivery,
+  maxBackoffMillis,
+  MessageRetries
+} from "./MessageRetries.ts"
 
 type Call<A> = Effect.Effect<A, StoreError, any>
 
@@ -40,6 +54,12 @@ export interface Next<M> {
   readonly message: M
   /** Moves the subscription past the message, unless it has moved since. It is idempotent. */
   readonly acknowledge: Call<unknown>
+  /** `undefined` if no delivery of the message is stored. */
+  readonly delivered: Delivered | undefined
+}
+
+export interface SubscriptionOptions extends GraceOptions {
+  readonly retry?: Schedule.Schedule<unknown> | undefined
 }
 
 /** A subscription, in a store or behind a server. */
@@ -49,6 +69,8 @@ interface Source<M> {
   readonly next: Call<Next<M>>
   /** As `SubscriptionCells.nextId`. */
   readonly nextId: (known?: string) => Call<string>
+  /** As `SubscriptionCells.record`. It waits through outages. */
+  readonly record: (position: Stamp, event: DeliveryEvent) => Call<unknown>
   /** Fails with a `LockError` if the lock is lost. */
   readonly withLock: <A>(self: Call<A>) => Effect.Effect<A, unknown, any>
   readonly outages: Outages
@@ -57,19 +79,14 @@ interface Source<M> {
   readonly isClosing: () => boolean
 }
 
-export interface HeldMessage<M> extends Next<M> {
+export interface HeldMessage<M> extends Next<M>, FailedDelivery {
   readonly session: HolderSession
-  readonly id: string
-  /** Counts only the deliveries of this worker. */
-  readonly deliveries: number
 }
 
 /** Calls `runItemWorker`, or a function around it. */
 type RunSlots<H> = (leases: SlotLeases<H, unknown>, worker: ItemWorker<H>) => Call<never>
 
 const idleMillis = 10_000
-const firstBackoffMillis = 100
-const maxBackoffMillis = 60_000
 
 /** Ends the slot, so that the worker releases the lock, and then runs `wait`. */
 class StandBy extends Data.TaggedError("StandBy")<{ readonly wait: Call<unknown> }> {}
@@ -103,15 +120,21 @@ export class SubscriptionWorker<M extends Positioned> {
   private locked!: Context.Context<any>
   /** The ambient fence of the running handler. */
   private ambient!: Region
+  private readonly options: SubscriptionOptions | undefined
+  private readonly retries: MessageRetries
+  /** Stores the end of the last delivery. It is idempotent. */
+  private unsettled: { readonly session: HolderSession; readonly settle: Call<unknown> } | undefined
+  /** The last delivery, if it has failed, and its backoff has not begun. */
   private failed: HeldMessage<M> | undefined
-  private unacknowledged: HeldMessage<M> | undefined
 
   /** An instance can run only once. */
-  constructor(source: Source<M>) {
+  constructor(source: Source<M>, options: SubscriptionOptions | undefined) {
     this.source = source
+    this.options = options
+    this.retries = new MessageRetries(source.label, options?.retry)
   }
 
-  run(definition: Definition, options: GraceOptions | undefined, runSlots: RunSlots<HeldMessage<M>>): Call<never> {
+  run(definition: Definition, runSlots: RunSlots<HeldMessage<M>>): Call<never> {
     const leases: SlotLeases<HeldMessage<M>, unknown> = {
       // The cast hides `StandBy`, which `whileActive` catches.
       take: (restore) =>
@@ -119,21 +142,28 @@ export class SubscriptionWorker<M extends Positioned> {
           this.ambient = fenceNextPart(fencesIn(this.locked).at(-1)!)
           return held
         }),
-      // The next take acknowledges, because a take can be interrupted while it waits for the store. It does not wait
+      // The next take stores the outcome, because a take can be interrupted while it waits for the store. It does not wait
       // for the effect of `end`, so the outcome is noted immediately.
       end: (held, exit) => {
         // The promise of an interrupted handler may still be running.
         if (!Exit.hasInterrupts(exit)) endRegion(this.ambient)
-        this.unacknowledged = Exit.isSuccess(exit) ? held : undefined
-        this.failed = Exit.isSuccess(exit) ? undefined : held
+        if (Exit.isSuccess(exit)) this.unsettled = { session: held.session, settle: held.acknowledge }
+        else if (Cause.hasInterruptsOnly(exit.cause)) this.cancel(held)
+        else this.fail(held, exit.cause)
         return Effect.void
       }
     }
-    const known = requireKnownOptions("The worker of a subscription", options, { grace: true })
+    const { grace, retry } = this.options ?? {}
+    const known = Effect.andThen(
+      requireKnownOptions("The worker of a subscription", this.options, { grace: true, retry: true }),
+      retry === undefined || Schedule.isSchedule(retry)
+        ? Effect.void
+        : Effect.fail(invalidInput("The `retry` of a subscription's worker must be a Schedule, not a function"))
+    )
     return Effect.andThen(
       logOnFailure(this.source.label, known),
       runSlots(leases, {
-        options,
+        options: { grace },
         definition,
         describe: ({ deliveries, id }) => ({ label: `message ${id}`, deliveries }),
         around: (slot) => Effect.forever(this.source.outages.retry(this.whileActive(slot), isOutage))
@@ -149,7 +179,7 @@ export class SubscriptionWorker<M extends Positioned> {
         this.locked = locked
         return fencingWrites(slot, unlocked, fencesIn(locked).at(-1)!).pipe(
           Effect.catchTag("StandBy", Effect.succeed),
-          Effect.ensuring(this.lastAcknowledgement())
+          Effect.ensuring(this.lastSettlement())
         )
       })
       const lost = `${label}: a worker has lost its lock, and waits for it again. Its last message may be handled twice`
@@ -163,29 +193,65 @@ export class SubscriptionWorker<M extends Positioned> {
     })
   }
 
-  /** Acknowledges the message that was finished during a stop. The stop does not wait for a store that is down. */
-  private lastAcknowledgement(): Effect.Effect<void, never, any> {
+  /** A stop is no delivery. Only a delivery that was recorded must be undone. */
+  private cancel({ delivered, deliveries, message, session }: HeldMessage<M>): void {
+    const settle = delivered && this.source.record(message.position, { _tag: "Cancelled", deliveries })
+    this.unsettled = settle && { session, settle }
+  }
+
+  private fail(held: HeldMessage<M>, cause: Cause.Cause<unknown>): void {
+    let decided: DeliveryEvent | undefined
+    const settle = Effect.flatMap(
+      Effect.suspend(() => (decided ? Effect.succeed(decided) : this.retries.after(held, cause))),
+      (event) => this.source.record(held.message.position, (decided = event))
+    )
+    this.unsettled = { session: held.session, settle }
+    this.failed = held
+  }
+
+  /** Stores the end of the delivery that has ended during a stop. The stop does not wait for a store that is down. */
+  private lastSettlement(): Effect.Effect<void, never, any> {
     return Effect.suspend(() => {
-      const held = this.unacknowledged
-      this.unacknowledged = undefined
-      if (held === undefined || held.session.isLost()) return Effect.void
-      return Effect.ignore(Effect.flatMap(this.source.grace, (grace) => grace.waitUnlessDown(held.acknowledge)))
+      const last = this.unsettled
+      this.unsettled = undefined
+      if (last === undefined || last.session.isLost()) return Effect.void
+      return Effect.ignore(Effect.flatMap(this.source.grace, (grace) => grace.waitUnlessDown(last.settle)))
     })
   }
 
-  /** Reads the message again for each delivery, so that a skip or a `seek` takes effect. */
+  /**
+   * Reads the message again for each delivery, so that a skip or a `seek` takes effect. Only a worker with `retry` waits
+   * for a stored backoff. The others begin at once, because a new worker may bring the cure.
+   */
   private take(): Effect.Effect<HeldMessage<M>, StoreError | StandBy, any> {
     return Effect.gen({ self: this }, function* () {
-      const { failed, source, unacknowledged } = this
-      if (unacknowledged !== undefined) yield* unacknowledged.acknowledge
-      this.unacknowledged = undefined
-      if (failed !== undefined)
-        yield* this.backOff(failed.id, Math.min(maxBackoffMillis, firstBackoffMillis * 2 ** (failed.deliveries - 1)))
-      const next = yield* Effect.raceFirst(source.next, this.untilIdle())
-      const id = idOf(next.message.position)
+      const { source } = this
+      const hasSchedule = this.options?.retry !== undefined
       const session = (yield* HolderSessions).at(-1)!
-      return { ...next, session, id, deliveries: failed?.id === id ? failed.deliveries + 1 : 1 }
+      for (;;) {
+        const { failed, unsettled } = this
+        if (unsettled !== undefined) yield* unsettled.settle
+        this.unsettled = this.failed = undefined
+        if (failed !== undefined && !hasSchedule)
+          yield* this.backOff(failed.id, defaultBackoffMillis(failed.deliveries))
+        const next = yield* Effect.raceFirst(source.next, this.untilIdle())
+        const { delivered, message } = next
+        const id = idOf(message.position)
+        if (delivered === undefined) return { ...next, session, id, deliveries: 1, firstFailed: undefined }
+        const { deliveries, failingMillis, isRunning, waitMillis } = delivered
+        const last = { ...next, session, id, deliveries, firstFailed: (yield* Clock.currentTimeMillis) - failingMillis }
+        if (hasSchedule && isRunning) this.fail(last, Cause.fail(new Error(crashMessage)))
+        // A `seek` to the same message ends a backoff too, but wakes no worker.
+        else if (hasSchedule && waitMillis > 0) yield* this.backOff(id, Math.min(waitMillis, maxBackoffMillis))
+        else return yield* this.begin({ ...last, deliveries: deliveries + 1 })
+      }
     }).pipe(Effect.catchIf(isUndecodable, (error) => this.giveWay(error)))
+  }
+
+  /** Records a delivery before its handler starts. If the worker stops meanwhile, that is undone. */
+  private begin(held: HeldMessage<M>): Call<HeldMessage<M>> {
+    this.cancel(held)
+    return Effect.as(this.source.record(held.message.position, { _tag: "Begun", deliveries: held.deliveries }), held)
   }
 
   /** Waits for this time, or until the next message is another one. */

@@ -1,0 +1,121 @@
+/**
+ * What a subscription stores once a message has failed: the counts of deliveries, its dead letters, and the dead letters
+ * that were retried. All of these *letters* are copies of messages, so they outlive the topic's retention.
+ *
+ * A message that succeeds costs no write here, so nothing records that its first delivery has begun. If the worker dies
+ * then, the cleanup of its lock counts that delivery (`deadWorkers.ts`). A worker records each later delivery before
+ * its handler starts, so its successor can tell that it has crashed.
+ *
+ * The cleanup has no handle of the topic, so this needs only names.
+ */
+import { type Key, keysWithin, prefixEnd, successor } from "../../../core/keys/Key.ts"
+import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
+import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
+import type { Value } from "../../../core/values/Value.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { type Cursor, cursorOf, subscriptionPrefixOf } from "./Cursor.ts"
+
+/** A message of the topic or a retried letter, which a subscription has not finished. */
+export interface Unread {
+  readonly slot: "message" | "letter"
+  readonly cursor: Cursor
+  readonly key: Key
+  readonly value: Value
+}
+
+/** The deliveries of one message. Times are the store's. */
+export interface Count {
+  readonly cursor: Cursor
+  readonly deliveries: number
+  /** Whether the last delivery has begun, and not ended. */
+  readonly isRunning?: boolean | undefined
+  readonly firstFailedMillis?: number | undefined
+  readonly dueMillis?: number | undefined
+}
+
+/**
+ * `letter` is present whenever there are retried letters, so that other subscriptions need not search for any. A count
+ * holds only for its cursor, because an earlier release moves a subscription without clearing it.
+ */
+type Counts = { readonly [Slot in Unread["slot"]]?: Count | undefined }
+
+const noCount: Count = { cursor: "", deliveries: 0 }
+
+/** The prefix of the dead or the retried letters of all subscriptions of a topic. */
+export const lettersOf = (topic: string, state: "dead" | "retried"): Key => encode([topic, false, state])
+
+export class Backlog {
+  /** `(name, null, "deliveries", subscription)`, with `Counts`. */
+  readonly key: Key
+  /** The prefixes of the letters. Their cursors follow. */
+  readonly dead: Key
+  readonly retried: Key
+  private readonly topic: string
+  private readonly part: Key
+
+  constructor(topic: string, subscription: string) {
+    this.topic = topic
+    this.part = encodePart(subscription)
+    this.key = encode([topic, null, "deliveries"]) + this.part
+    this.dead = lettersOf(topic, "dead") + this.part
+    this.retried = lettersOf(topic, "retried") + this.part
+  }
+
+  private counts(tx: TxView): Counts {
+    const value = tx.get(this.key)
+    return value === undefined ? {} : (jsonOf(value) as Counts)
+  }
+
+  /** Sets or clears the count of a slot. */
+  setCount(tx: TxView, slot: Unread["slot"], count: Count | undefined): void {
+    const before = this.counts(tx)
+    if (before[slot] === count) return
+    const counts = { ...before, [slot]: count }
+    if ((counts.message ?? counts.letter) === undefined) tx.delete(this.key)
+    else tx.set(this.key, jsonValue(counts))
+  }
+
+  countOf(tx: TxView, { cursor, slot }: Pick<Unread, "cursor" | "slot">): Count | undefined {
+    const count = this.counts(tx)[slot]
+    return count?.cursor === cursor ? count : undefined
+  }
+
+  /** Returns the retried letter at a cursor, if there is one. */
+  letterAt(tx: TxView, cursor: Cursor): Unread | undefined {
+    const key = this.retried + cursor
+    const value = this.counts(tx).letter && tx.get(key)
+    return value && { slot: "letter", cursor, key, value }
+  }
+
+  /** Returns the retried letter that has a count, so that an older letter does not reset that, or else the oldest. */
+  nextLetter(tx: TxView): Unread | undefined {
+    const { letter } = this.counts(tx)
+    if (letter === undefined) return undefined
+    const [oldest] = tx.range({ ...keysWithin(this.retried), limit: 1 })
+    return oldest && (this.letterAt(tx, letter.cursor) ?? this.letterAt(tx, oldest.key.slice(this.retried.length)))
+  }
+
+  addLetter(tx: TxView, cursor: Cursor, value: Value): void {
+    this.setCount(tx, "letter", this.counts(tx).letter ?? noCount)
+    tx.set(this.retried + cursor, value)
+  }
+
+  removeLetter(tx: TxView, letter: Unread): void {
+    const hasOthers = tx.range({ ...keysWithin(this.retried), limit: 2 }).length > 1
+    if (!hasOthers || this.countOf(tx, letter) !== undefined)
+      this.setCount(tx, "letter", hasOthers ? noCount : undefined)
+    tx.delete(letter.key)
+  }
+
+  /** Counts a first delivery of what comes next, after the death of the active worker. */
+  countFirstDelivery(tx: TxView): void {
+    const position = tx.get(subscriptionPrefixOf(encode([this.topic, false])) + this.part)
+    if (position === undefined) return
+    const items = encode([this.topic, true])
+    // A publisher must not make the cleanup conflict.
+    const [message] = tx.peek({ start: successor(items + cursorOf(position)), end: prefixEnd(items), limit: 1 })
+    const next = this.nextLetter(tx) ?? (message && { slot: "message", cursor: message.key.slice(items.length) })
+    if (next === undefined || (this.countOf(tx, next)?.deliveries ?? 0) > 0) return
+    this.setCount(tx, next.slot, { cursor: next.cursor, deliveries: 1 })
+  }
+}

@@ -1,0 +1,88 @@
+/**
+ * Decides what follows a failed delivery of a message, in the worker whose handler has failed. There the error still has
+ * its class. Clients of a server use this too, so it imports nothing of the engine.
+ */
+import * as Cause from "effect/Cause"
+import * as Clock from "effect/Clock"
+import * as Effect from "effect/Effect"
+import type * as Schedule from "effect/Schedule"
+import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
+import { messageOf, shorten } from "../../leases/describeCause.ts"
+import { type Steps, stepTo } from "../../leases/scheduleSteps.ts"
+
+/** What a worker stores about the delivery with this number. Storing it twice changes nothing. */
+export type DeliveryEvent = { readonly deliveries: number } & (
+  | { readonly _tag: "Begun" | "Cancelled" }
+  | { readonly _tag: "Failed"; readonly backoffMillis: number }
+  | { readonly _tag: "Dead"; readonly error: string }
+)
+
+/** The stored count of a message, for a worker. It has lengths of time, because a client's clock may be wrong. */
+export interface Delivered {
+  readonly deliveries: number
+  /** Whether the last delivery has begun, and not ended. For the holder of the lock, that means a crash. */
+  readonly isRunning: boolean
+  /** The time since the first failure. */
+  readonly failingMillis: number
+  /** The rest of the backoff. */
+  readonly waitMillis: number
+}
+
+export interface FailedDelivery {
+  readonly id: string
+  readonly deliveries: number
+  /** By the clock of this process. `undefined` at the first failure. */
+  readonly firstFailed: number | undefined
+}
+
+/** A worker stores or sends this many characters of a handler's error. */
+export const maxErrorCharacters = 1_000
+
+export const maxBackoffMillis = 60_000
+
+/** The backoff of a worker without `retry`. */
+export const defaultBackoffMillis = (deliveries: number): number =>
+  Math.min(maxBackoffMillis, 100 * 2 ** (deliveries - 1))
+
+export class MessageRetries {
+  private readonly label: string
+  private readonly retry: Schedule.Schedule<unknown> | undefined
+  private last: (Steps & { readonly id: string }) | undefined
+
+  constructor(label: string, retry: Schedule.Schedule<unknown> | undefined) {
+    this.label = label
+    this.retry = retry
+  }
+
+  after(failed: FailedDelivery, cause: Cause.Cause<unknown>): Effect.Effect<DeliveryEvent> {
+    const { deliveries } = failed
+    return Effect.map(this.backoffMillis(failed, Cause.squash(cause)), (millis) =>
+      millis === undefined
+        ? { _tag: "Dead", deliveries, error: shorten(messageOf(cause), maxErrorCharacters) }
+        : // JSON has no infinity.
+          { _tag: "Failed", deliveries, backoffMillis: Math.min(millis, Number.MAX_SAFE_INTEGER) }
+    )
+  }
+
+  /** Returns `undefined` if the schedule has ended. A schedule that throws makes no dead letter. */
+  private backoffMillis({ deliveries, firstFailed, id }: FailedDelivery, error: unknown) {
+    const { last, retry } = this
+    const byDefault = Effect.succeed(defaultBackoffMillis(deliveries))
+    if (retry === undefined) return byDefault
+    const continues = last?.id === id && last.failures < deliveries && last.backoff !== undefined
+    const message = `${this.label}: the retry schedule of a worker failed. The default backoff applies`
+    return Clock.currentTimeMillis.pipe(
+      Effect.flatMap((now) =>
+        stepTo(
+          () => retry,
+          { error, failures: deliveries, firstFailed: firstFailed ?? now, now },
+          continues ? last : undefined
+        )
+      ),
+      Effect.map((steps) => (this.last = { ...steps, id }).backoff),
+      Effect.catchDefect((defect) =>
+        Effect.andThen(Effect.logError(message, causeWithoutSecrets(Cause.die(defect))), byDefault)
+      )
+    )
+  }
+}
