@@ -194,7 +194,7 @@ export const topic = kind<Topic, Log>({
       (h, name, limit) => withReader(h, name, ({ retryDeadLetters }) => retryDeadLetters(limit)),
       (m, name, limit) => {
         const letters = deadOf(m, name).splice(0, limit)
-        addLetters(m.data.retried, name, letters)
+        if (letters.length > 0) addLetters(m.data.retried, name, letters)
         return letters.length
       },
       { runsOnly: "inTransaction" }

@@ -47,9 +47,6 @@ export const lettersOf = (topic: string, state: "dead" | "retried"): Key => enco
 export class Backlog {
   /** `(name, null, "deliveries", subscription)`, with `Counts`. */
   readonly key: Key
-  /** The prefixes of the letters. Their cursors follow. */
-  readonly dead: Key
-  readonly retried: Key
   private readonly topic: string
   private readonly part: Key
 
@@ -57,8 +54,15 @@ export class Backlog {
     this.topic = topic
     this.part = encodePart(subscription)
     this.key = encode([topic, null, "deliveries"]) + this.part
-    this.dead = lettersOf(topic, "dead") + this.part
-    this.retried = lettersOf(topic, "retried") + this.part
+  }
+
+  /** The prefix of the dead letters. Their cursors follow. */
+  get dead(): Key {
+    return lettersOf(this.topic, "dead") + this.part
+  }
+
+  get retried(): Key {
+    return lettersOf(this.topic, "retried") + this.part
   }
 
   private counts(tx: TxView): Counts {
@@ -82,8 +86,9 @@ export class Backlog {
 
   /** Returns the retried letter at a cursor, if there is one. */
   letterAt(tx: TxView, cursor: Cursor): Unread | undefined {
+    if (this.counts(tx).letter === undefined) return undefined
     const key = this.retried + cursor
-    const value = this.counts(tx).letter && tx.get(key)
+    const value = tx.get(key)
     return value && { slot: "letter", cursor, key, value }
   }
 
