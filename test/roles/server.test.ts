@@ -45,6 +45,7 @@ const given = {
   write: [],
   modes: ["a"],
   ends: [{ lease: "a", end: { _tag: "Succeeded", result: undefined } }],
+  event: { _tag: "Begun", deliveries: 1 },
   stamp: "0".repeat(11)
 }
 
