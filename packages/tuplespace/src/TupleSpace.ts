@@ -367,7 +367,8 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
   }) => Effect.Effect<ReadonlyArray<DeadLetter<T>>, StoreError, R>
   /**
    * Requeues dead letters at their old positions and resets their deliveries. Takes a number (256 by default) or a list
-   * of stamps. Returns how many it retried.
+   * of stamps. Returns how many it retried. That is less than the number if they exceed half of `requestBytes`, so repeat
+   * it until it returns 0.
    *
    * - Errors: `InvalidInput` for a number that is not from 1 to 10,000, an invalid stamp, or more than 10,000 stamps.
    * - Conflicts: writers of these dead letters.

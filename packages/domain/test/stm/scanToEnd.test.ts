@@ -33,6 +33,6 @@ it.effect("a scan's nowMillis is taken before its last page, however long conver
     let millis = 0
     const now = Effect.sync(() => millis)
     const scanned = yield* scanToEnd(store, span, now, () => Effect.sync(() => [(millis += 1_000)]))
-    assert.deepStrictEqual([scanned?.nowMillis, millis], [1_000, 2_000])
+    assert.deepStrictEqual([scanned?.nowMillis, millis], [2_000, 3_000])
   })
 )

@@ -53,7 +53,7 @@ export const repliesInOneMessage = (replies: ReadonlyArray<Reply>): ReadonlyArra
   })
 }
 
-const tooLong = (bytes: number): StoreError =>
+export const tooLong = (bytes: number): StoreError =>
   limitExceeded(
     `The call or its response would have ${bytes} bytes, more than the ${maxFrameBytes} of one message. It was not sent. Write or take less at a time, or read with a limit`,
     { limit: "maxFrameBytes", max: maxFrameBytes, actual: bytes }

@@ -20,6 +20,7 @@ import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { checkOptions } from "../../backend/input/knownOptions.ts"
+import { defaults } from "../../core/commits/Limits.ts"
 import type { ServicesOf } from "../../data/collections/base/Description.ts"
 import { catchUpOf } from "../../work/jobs/inbox/handles.ts"
 import { storeIn } from "../../stm/engine/StoreKey.ts"
@@ -28,6 +29,7 @@ import { refuseIfMoved } from "../move/refuseIfMoved.ts"
 import { asText, exportTo } from "./Exporter.ts"
 import { endLine, prepareCollections } from "./exportFormat.ts"
 import { Importer, type ImportError, type ImportOptions, type Progress } from "./Importer.ts"
+import { maxLineBytes, splitIntoSteps } from "./splitLines.ts"
 
 export { ImportError, type ImportOptions, type Progress } from "./Importer.ts"
 
@@ -35,7 +37,7 @@ type Collections = ReadonlyArray<{ readonly name: string }>
 
 /**
  * Streams lines, each with its line ending. Each value is exported under the Schema that it was written with, even if
- * this process can't read it. Needs memory for about a thousand entries. To show progress, count the lines.
+ * this process can't read it. Needs memory for a few megabytes of entries. To show progress, count the lines.
  *
  * - Errors: `SchemaMismatch` if a collection is stored as another kind, `Corrupt`, `Unavailable` if the export loses
  *   its snapshot or a restore or an import is not complete, or an error at `maxSnapshotBytes`. Then the last line, `{"end":true}`,
@@ -89,10 +91,13 @@ const importLines = <const C extends Collections, E, R>(
     const importer = new Importer(prepared, options)
     const replacedIn = options.replace === true ? prepared[0]?.base.store : undefined
     const relayed = options.dryRun === true ? Effect.void : Effect.forEach(collections, relayImported)
-    return text.pipe(
+    const limits =
+      prepared.length === 0
+        ? Effect.succeed(defaults)
+        : Effect.map(storeIn(prepared[0]!.base.store), ({ engine }) => engine.limits)
+    const steps = Effect.map(limits, (each) => splitIntoSteps(text, Importer.stepLines, maxLineBytes(each)))
+    return Stream.unwrap(steps).pipe(
       Stream.onStart(replacedIn === undefined ? Effect.void : refuseIfMoved(replacedIn)),
-      Stream.splitLines,
-      Stream.grouped(Importer.stepLines),
       Stream.mapEffect((lines) => importer.store(lines)),
       Stream.concat(Stream.unwrap(Effect.as(Effect.andThen(importer.end, relayed), Stream.empty))),
       Stream.onError((cause) => importer.giveUp(cause)),

@@ -9,6 +9,7 @@ import { corrupt, undecodable } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
 import type { Entry } from "../../core/commits/Commit.ts"
+import { maxValueDepth } from "../../core/commits/Limits.ts"
 import { type Key, type KeySpan, onlyKey } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { format } from "../../core/keys/KeyDecode.ts"
@@ -26,6 +27,8 @@ import type { Item } from "../../stm/kernel/TxView.ts"
 import { ExportedSchemas } from "./ExportedSchemas.ts"
 import { firstLine, lineCodecOf, type PreparedCollection } from "./exportFormat.ts"
 import type { Line } from "./Layout.ts"
+import { shortLineCharacters } from "./splitLines.ts"
+import { asBytes } from "./ValueText.ts"
 
 /** A collection whose schemas were read. */
 export type Source = PreparedCollection &
@@ -51,9 +54,15 @@ export const asText: Output<string> = {
     )
   ],
   ofLines: (source, lines, isFirst) => [
-    ...(isFirst ? [JSON.stringify({ collection: source.base.name })] : []),
+    ...(isFirst ? [collectionLine(source)] : []),
     ...lines.map((line) => textOf(source, line))
   ]
+}
+
+/** `maxDepth` tells an import that all deeper values are written as bytes. */
+const collectionLine = ({ base, schemas }: Source): string => {
+  const mayBeTooDeep = schemas.descriptions.some((_, i) => schemas.textOf(i + 1)!.mayBeTooDeep)
+  return JSON.stringify({ collection: base.name, ...(mayBeTooDeep && { maxDepth: maxValueDepth }) })
 }
 
 /** Streams the schemas and the content of collections, all of one version and one time. */
@@ -176,10 +185,17 @@ const textOf = (source: Source, line: Line): string => {
   const { base, layout, schemas } = source
   const path = "value" in line ? layout.pathOf?.(line) : undefined
   const number = schemaOfLine(source, line)
-  const fields =
-    path === undefined ? line : { ...line, value: schemas.textOf(number)!.toJson(line["value"], path, base.items) }
-  const json = orCorrupt(base.items, () => lineCodecOf(layout.schemaOf(line)).encode(fields) as Line)
-  return JSON.stringify(number === schemas.current ? json : { ...json, schema: number })
+  const stringify = (fields: Line): string => {
+    const json = orCorrupt(base.items, () => lineCodecOf(layout.schemaOf(line)).encode(fields) as Line)
+    return JSON.stringify(number === schemas.current ? json : { ...json, schema: number })
+  }
+  if (path === undefined) return stringify(line)
+  const stored: Value = line["value"]
+  const text = stringify({ ...line, value: schemas.textOf(number)!.toJson(stored, path, base.items) })
+  // The names of fields can make JSON any number of times as long as the value. An import must accept the line.
+  return text.length <= Math.max(shortLineCharacters, 3 * stored.size)
+    ? text
+    : stringify({ ...line, value: asBytes(stored) })
 }
 
 const orCorrupt = <A>(where: Key, read: () => A): A => {

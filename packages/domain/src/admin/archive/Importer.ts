@@ -28,6 +28,8 @@ import { ImportMarks } from "./ImportMarks.ts"
 import { IndexCheck } from "./IndexCheck.ts"
 import type { Line } from "./Layout.ts"
 import { type CheckedLine, LineReader, messageOf } from "./LineReader.ts"
+import { parseExactly, RoundedNumber } from "./misreadings.ts"
+import { type Text, tooLong } from "./splitLines.ts"
 
 /** A line of an import is invalid. The message says which lines are stored, and what to do. */
 export class ImportError extends Schema.TaggedError<ImportError>()("ImportError", {
@@ -55,9 +57,6 @@ export interface Progress {
   readonly collection: string | undefined
 }
 
-/** Characters of the lines that one transaction stores, unless it is a single line. */
-const maxStepCharacters = 4_000_000
-
 /** A line that is not stored yet. */
 interface PendingLine extends CheckedLine {
   /** Its number in the text, and the number of lines of its collection before it. */
@@ -84,8 +83,6 @@ export class Importer {
   /** How many lines of this collection were read. */
   private lineCount = 0
   private pending: Array<PendingLine> = []
-  /** The number of characters of the lines in `pending`. */
-  private pendingCharacters = 0
   /** The number of the line that is being read, from 1. */
   private lineNumber = 0
   /** All lines up to this one are stored. */
@@ -121,14 +118,14 @@ export class Importer {
   }
 
   /** Stores the next lines of the text. */
-  store(texts: ReadonlyArray<string>): Effect.Effect<Progress, ImportError | StoreError, any> {
+  store(texts: ReadonlyArray<Text>): Effect.Effect<Progress, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       for (const text of texts) {
         this.lineNumber++
+        if (text === tooLong) return yield* this.fail("is too long for a value of this store (valueBytes)")
         if (text.trim() === "") continue
         if (this.hasEnded) return yield* this.fail("is after the last line of the export")
-        if (this.pendingCharacters + text.length > maxStepCharacters) yield* this.flush
-        yield* this.readLine(yield* this.parse(text), text)
+        yield* this.readLine(yield* this.parse(text.trim()))
       }
       yield* this.flush
       this.lastStoredLine = this.lineNumber
@@ -139,8 +136,8 @@ export class Importer {
   private parse(text: string): Effect.Effect<Line, ImportError> {
     return Effect.flatMap(
       Effect.try({
-        try: (): unknown => JSON.parse(text),
-        catch: (error) => this.error(`is not JSON: ${String(error)}`)
+        try: () => parseExactly(text),
+        catch: (error) => this.error(RoundedNumber.is(error) ? error.message : `is not JSON: ${String(error)}`)
       }),
       (json) =>
         typeof json === "object" && json !== null && !Array.isArray(json)
@@ -149,14 +146,14 @@ export class Importer {
     )
   }
 
-  private readLine(json: Line, text: string): Effect.Effect<void, ImportError | StoreError, any> {
+  private readLine(json: Line): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       if (this.readers === undefined) return yield* this.readFirstLine(json)
       if (json["end"] === true) {
         this.hasEnded = true
         return yield* this.endCollection
       }
-      if ("collection" in json) return yield* this.beginCollection(json["collection"])
+      if ("collection" in json) return yield* this.beginCollection(json)
       if (this.isInAuditLog) return
       if (this.reader === undefined) return yield* this.fail("belongs to no collection")
       const checked = yield* Effect.mapError(this.reader.read(json, this.partition), (why) => this.error(why))
@@ -164,7 +161,6 @@ export class Importer {
       if (invalid !== undefined) return yield* this.fail(invalid)
       if (this.options.dryRun === true) return
       this.pending.push({ ...checked, number: this.lineNumber, index: this.lineCount++ })
-      this.pendingCharacters += text.length
     })
   }
 
@@ -198,7 +194,7 @@ export class Importer {
     return Effect.flatMap(
       Effect.flatMap(collection.base.store, ({ engine }) =>
         Effect.try({
-          try: () => new LineReader(collection, new ExportedSchemas(heading), engine.schemaContext),
+          try: () => new LineReader(collection, new ExportedSchemas(heading), engine.schemaContext, engine.limits),
           catch: (error) => this.error(`has a corrupt schema for ${label}: ${messageOf(error)}`)
         })
       ),
@@ -235,7 +231,7 @@ export class Importer {
   }
 
   /** Begins the next collection. */
-  private beginCollection(name: unknown): Effect.Effect<void, ImportError | StoreError, any> {
+  private beginCollection({ collection: name, maxDepth }: Line): Effect.Effect<void, ImportError | StoreError, any> {
     return Effect.gen({ self: this }, function* () {
       yield* this.endCollection
       this.isInAuditLog = name === auditLog
@@ -246,6 +242,7 @@ export class Importer {
       }
       this.readers!.delete(name as string)
       this.reader = reader
+      reader.limitsDepth = maxDepth !== undefined
       this.lineCount = 0
       if (reader.collection.description.kind === "DMap")
         this.indexCheck = yield* transactUnopened(reader.collection, (tx) => new IndexCheck(tx, reader))
@@ -331,7 +328,6 @@ export class Importer {
           Effect.sync(() => {
             this.lastStoredLine = lines.at(-1)!.number
             this.pending = []
-            this.pendingCharacters = 0
           })
       })
     })

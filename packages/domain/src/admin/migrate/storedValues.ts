@@ -10,7 +10,7 @@ import * as Stream from "effect/Stream"
 import { StoreError } from "../../backend/StoreError.ts"
 import type { Collection, Examiner } from "../../data/collections/base/Collection.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
-import { readPage, type ValueLocations } from "../../data/schema/registry/valueCells.ts"
+import { pageReader, type ValueLocations } from "../../data/schema/registry/valueCells.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { evictAtEnd } from "../../stm/operations/evictAtEnd.ts"
 import { isMissingSetting } from "../../data/schema/synchronous.ts"
@@ -23,16 +23,17 @@ export const spansOf = ({ items, registration }: Collection<any>): ValueLocation
 
 /** Streams the cells in the ranges of `spansOf`, page by page. Each page may be read at a different version. */
 export const pagesOf = (base: Collection<any>): Stream.Stream<ReadonlyArray<Item>, StoreError, any> =>
-  Stream.flatMap(Stream.fromIterableEffect(spansOf(base)), ({ end, start: first }) =>
-    Stream.paginate(
+  Stream.flatMap(Stream.fromIterableEffect(spansOf(base)), ({ end, start: first }) => {
+    const readPage = pageReader(base.store, end)
+    return Stream.paginate(
       first,
       Effect.fnUntraced(function* (start) {
         yield* Effect.yieldNow
-        const { entries, next } = yield* readPage(base.store, { start, end })
+        const { entries, next } = yield* readPage(start)
         return [[entries.map(({ cell, key }) => ({ key, value: cell.value }))], Option.fromUndefinedOr(next)] as const
       })
     )
-  )
+  })
 
 /**
  * Returns for each cell the result of the collection's `Examiner`, which tests whether this process can write the value

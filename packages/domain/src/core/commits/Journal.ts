@@ -102,6 +102,8 @@ export class Journal {
   private openTake: OpenTake | undefined = undefined
   /** Number of entries to be written. */
   writeCount = 0
+  /** The bytes of their keys and values. */
+  writeBytes = 0
   /**
    * Rises with each write. A branch remembers this number, so that `hasChanged` can tell later writes from
    * earlier writes.
@@ -210,9 +212,14 @@ export class Journal {
   // store must still count it (see `setCounted`).
   private write(entry: JournalEntry, kind: WriteKind, value: Value | undefined, delta: number): void {
     this.undo?.push(undoWrite, entry, entry.kind, entry.value, entry.delta)
-    if (entry.kind === WriteKind.none) {
-      if (kind !== WriteKind.none) this.writeCount++
-    } else if (kind === WriteKind.none) this.writeCount--
+    if (entry.kind !== WriteKind.none) {
+      this.writeCount--
+      this.writeBytes -= entry.key.length + (entry.value?.size ?? 0)
+    }
+    if (kind !== WriteKind.none) {
+      this.writeCount++
+      this.writeBytes += entry.key.length + (value?.size ?? 0)
+    }
     if (this.order !== undefined) {
       if (entry.changed === 0) this.order.written.insert(entry.key, entry)
       if (kind !== WriteKind.none && kind !== WriteKind.delete) this.order.emptyRanges.cut(entry.key)

@@ -269,10 +269,7 @@ class Impl<A> extends KeyedCollection<A, void> implements DSet<A, any> {
       tx.prefetch(list, [])
       return list.filter((cellKey) => this.#add(tx, cellKey, timeToLiveOf(options)))
     }
-    return Effect.map(
-      forPages(this.base, "addMany", Array.from(values), add, "checkedOperation"),
-      ({ length }) => length
-    )
+    return Effect.map(forPages(this.base, "addMany", values, add, "checkedOperation"), ({ length }) => length)
   }
 
   readonly remove = (value: A) =>

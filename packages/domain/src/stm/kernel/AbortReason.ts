@@ -46,7 +46,13 @@ interface Refused {
   readonly defect: Error
 }
 
-export type AbortReason = OutdatedRead | NeedsTurn | Restart | Wait | Refused
+/** The writes have passed a limit of the store (`writeLimits.ts`). The transaction fails, whatever its body handles. */
+interface TooLarge {
+  readonly _tag: "TooLarge"
+  readonly error: StoreError
+}
+
+export type AbortReason = OutdatedRead | NeedsTurn | Restart | Wait | Refused | TooLarge
 
 /**
  * The reasons that are final, whatever the body does next. A wait is not final: `Tx.orElse` or a race may find

@@ -35,20 +35,13 @@ import type { EngineParts, ReadSource, WakeFilter } from "./EngineParts.ts"
 import type { Opening, OperationSpec } from "./OperationSpec.ts"
 import { mayReturn } from "./Participant.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
-import {
-  failedAddition,
-  keyTooLong,
-  notCounter,
-  overflow,
-  tooManyAppends,
-  valueTooLarge,
-  writeInReadOnly
-} from "./refusals.ts"
+import { failedAddition, notCounter, overflow, tooManyAppends, writeInReadOnly } from "./refusals.ts"
 import type { RunningTransaction } from "./RunningTransaction.ts"
 import { hasEndedByBailout, hasBailout, restart, restartExit, suspend, Bailout } from "./bailouts.ts"
 import type { ReadPoint, Snapshot } from "./Snapshot.ts"
 import { outsideBody, type TransactionHandle } from "./Transaction.ts"
 import { type CommitHook, type Item, retry, type TxView } from "./TxView.ts"
+import { checkKey, checkOpenWrites, checkValue, checkWrites } from "./writeLimits.ts"
 
 /** What a branch reads from: its parent, or an earlier state of that (`FrozenRanges.ts`). */
 export type BranchBase = Pick<Attempt, "getUnchecked" | "rangeUnchecked" | "prefetchUnchecked">
@@ -279,6 +272,7 @@ export class Attempt implements TxView, TransactionHandle {
         opening?.afterWrite(this)
         const error = guard.refuseWrite(fiber, this)
         if (error !== undefined) throw error
+        checkWrites(this)
       }
       if (options.readOnly === true && !this.transaction.isWriter) this.forgetReads()
       return mayReturn(this.root) ? Exit.succeed(value) : restartExit
@@ -417,6 +411,7 @@ export class Attempt implements TxView, TransactionHandle {
         parent.journal.rollback(false)
         throw failedAddition(failed)
       }
+      checkWrites(parent)
     }
     for (const hook of this.hooks ?? []) parent.onCommit(hook)
     this.callOnEnd(true)
@@ -601,27 +596,16 @@ export class Attempt implements TxView, TransactionHandle {
 
   // Writes -----------------------------------------------------------------------------------------------------------
 
-  private checkKey(key: Key, length: number = key.length): void {
-    this.check()
-    const max = this.engine.limits.keyBytes
-    if (length <= max) return
-    throw keyTooLong(key, length, max)
-  }
-
-  private checkValue(key: Key, value: Value): void {
-    const max = this.engine.limits.valueBytes
-    if (value.size > max) throw valueTooLarge(key, value.size, max)
-  }
-
   set(key: Key, value: Value): void {
-    this.checkKey(key)
-    this.checkValue(key, value)
+    checkKey(this, key)
+    checkValue(this, key, value)
     this.journal.set(key, value)
+    checkOpenWrites(this)
   }
 
   setCounted(key: Key, value: Value, counter: Key): void {
-    this.checkKey(key)
-    this.checkValue(key, value)
+    checkKey(this, key)
+    checkValue(this, key, value)
     // Usually the store finds out at the commit whether the key is new. In two cases the attempt reads the key instead.
     // If the transaction has read the counter, each further `sum` would have to look at all such keys again. If the
     // parent has deleted the counter, this branch may set it to a number (see `add`), to which the store can't add.
@@ -629,11 +613,13 @@ export class Attempt implements TxView, TransactionHandle {
     if (this.engine.reader.prefetch === undefined || isCounterKnown) this.get(key)
     const failed = this.journal.setCounted(key, value, counter)
     if (failed !== undefined) throw failedAddition(failed)
+    checkOpenWrites(this)
   }
 
   delete(key: Key, held?: Value): void {
-    this.checkKey(key)
+    checkKey(this, key)
     this.journal.delete(key, held)
+    checkOpenWrites(this)
   }
 
   asTake<A>(remove: () => A): A {
@@ -650,7 +636,7 @@ export class Attempt implements TxView, TransactionHandle {
   }
 
   add(key: Key, delta: number, opposite?: Key): void {
-    this.checkKey(key)
+    checkKey(this, key)
     // The parent may have set the key to something that is not a counter. Then the addition would fail only in `merge`,
     // where the body can't handle the error. So the branch copies the parent's value, and adds to that now.
     if (this.parent?.determines(key) === true && (this.journal.find(key)?.kind ?? WriteKind.none) === WriteKind.none) {
@@ -660,6 +646,7 @@ export class Attempt implements TxView, TransactionHandle {
     }
     const reason = this.journal.add(key, delta, opposite)
     if (reason !== undefined) throw failedAddition({ key, delta, reason })
+    checkOpenWrites(this)
   }
 
   determines(key: Key): boolean {
@@ -671,14 +658,15 @@ export class Attempt implements TxView, TransactionHandle {
   append(prefix: Key, index: number, suffix: Key, value: Value): Key {
     const appendedKey = { prefix, index, suffix }
     const placeholder = placeholderOf(appendedKey, index)
-    this.checkKey(prefix, placeholder.length)
-    this.checkValue(prefix, value)
+    checkKey(this, prefix, placeholder.length)
+    checkValue(this, prefix, value)
     this.journal.append(placeholder, appendedKey, value)
+    checkOpenWrites(this)
     return placeholder
   }
 
   take(from: Key, limit: number, to?: Key, suffix: Key = ""): void {
-    this.checkKey(from)
+    checkKey(this, from)
     if (limit !== 0) this.journal.take({ _tag: "Take", from, limit, to, suffix })
   }
 

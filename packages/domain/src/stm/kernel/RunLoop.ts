@@ -27,6 +27,7 @@
  *     Restart     what Weft has relied on no longer holds  runs again, after the reason's `first`
  *     Wait        the body has called `Tx.retry`           runs again when one of its reads changes
  *     Refused     the body has broken a rule               dies
+ *     TooLarge    its writes have passed a limit           fails
  *
  * `StaleRead`, `NeedsTurn` and `Restart` are *free*: they are not the caller's doing, so they never ask the caller's
  * Schedule. If a value from the cache turns out to be outdated, the process can't tell whether it changed before or
@@ -201,6 +202,8 @@ export class RunLoop<A, E, R> {
       }
       case "Refused":
         return Exit.die(abortReason.defect)
+      case "TooLarge":
+        return Exit.fail(abortReason.error)
     }
   }
 

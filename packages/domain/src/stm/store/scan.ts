@@ -24,6 +24,7 @@ import { limitsOf } from "../kernel/refusals.ts"
 import type { Item, TxView } from "../kernel/TxView.ts"
 import type { HeldVersion, Source } from "../past/HeldVersion.ts"
 import type { Past } from "../past/Past.ts"
+import { bytesOfEntry, PageLength } from "./PageLength.ts"
 import { refusalBy } from "./restoreMarker.ts"
 import { StepLimit } from "./StepLimit.ts"
 
@@ -82,13 +83,16 @@ const startOf = (ranges: ReadonlyArray<KeySpan>, range: number, { reverse }: Tra
 const pageReaderOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, traversal: Traversal = {}) => {
   const { firstPageItems = pageItems, reverse } = traversal
   const steps = new StepLimit(pageItems)
+  // The values of one range say nothing about those of the next.
+  const lengths = ranges.map(() => new PageLength(pageItems))
   return ({ from, range }: ScanPosition, held?: HeldVersion): Effect.Effect<PageReply, StoreError> =>
-    steps.run((most) => {
+    steps.run((allowed) => {
       const { end, start } = ranges[range]!
+      const most = Math.min(allowed, lengths[range]!.next)
       const limit = from === startOf(ranges, 0, traversal).from ? Math.min(most, firstPageItems) : most
       const page = [reverse === true ? { start, end: from, limit, reverse } : { start: from, end, limit }]
-      const after = (entries: ReadonlyArray<Entry>): ScanPosition | undefined => {
-        if (entries.length < limit) return range + 1 < ranges.length ? startOf(ranges, range + 1, traversal) : undefined
+      const after = (entries: ReadonlyArray<Entry>, isLast: boolean): ScanPosition | undefined => {
+        if (isLast) return range + 1 < ranges.length ? startOf(ranges, range + 1, traversal) : undefined
         const { key } = entries.at(-1)!
         return { range, from: reverse === true ? key : successor(key) }
       }
@@ -99,7 +103,11 @@ const pageReaderOf = (backend: Source, ranges: ReadonlyArray<KeySpan>, traversal
           ({ cells }) => cells[0] === undefined,
           ({ cells }) => refusalBy(cells[0]!.value)
         ),
-        Effect.map((reply) => ({ ...reply, next: after(reply.ranges[0]!) }))
+        Effect.map((reply) => {
+          const all = reply.ranges[0]!
+          const entries = lengths[range]!.fit(all, bytesOfEntry)
+          return { ...reply, ranges: [entries], next: after(entries, entries === all && all.length < limit) }
+        })
       )
     })
 }

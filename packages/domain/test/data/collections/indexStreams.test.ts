@@ -8,7 +8,7 @@ import type { Backend } from "../../../src/backend/Backend.ts"
 import { overloaded, unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { DMap, Migrations, Tx } from "../../../src/index.ts"
-import { pageItems } from "../../../src/stm/store/scan.ts"
+import { firstLength } from "../../../src/stm/store/PageLength.ts"
 import type { StoreOptions } from "../../../src/stm/store/Store.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
@@ -20,7 +20,7 @@ const test = (name: string, body: () => Generator<Effect.Effect<any, any, Scope.
 
 const options = { key: Schema.Int, value: Schema.Int }
 /** The entry 0 fills the first page, so all others are on the second. */
-const keysOf = (_: number, key: number) => (key === 0 ? Array.range(1, pageItems) : [pageItems + key])
+const keysOf = (_: number, key: number) => (key === 0 ? Array.range(1, firstLength) : [firstLength + key])
 const map = DMap.indexed("map", { ...options, indexes: { n: { key: Schema.Int, of: keysOf } } })
 /** The same map for the writer. Its `of` has different source text, so the index that it builds has another id. */
 const builder = DMap.indexed("map", { ...options, indexes: { n: { key: Schema.Int, of: (n, key) => keysOf(n, key) } } })
@@ -34,7 +34,7 @@ const setUp = Effect.fnUntraced(function* (connect: (server: Service) => Service
   /** Returns the second page. `between` runs before the stream reads it. */
   const secondPage = (between: Effect.Effect<unknown, unknown>) => {
     const stream = Stream.mapEffect(map.by.n.stream(), (entry, i) => Effect.as(i === 0 ? between : Effect.void, entry))
-    return reader.run(Stream.runCollect(Stream.drop(stream, pageItems)))
+    return reader.run(Stream.runCollect(Stream.drop(stream, firstLength)))
   }
   return { reader, secondPage, writer }
 })

@@ -6,7 +6,7 @@ import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { DJobs, Store } from "../../../src/index.ts"
-import { maxPageBytes } from "../../../src/work/jobs/stored/pages.ts"
+import { maxPageBytes } from "../../../src/stm/operations/pagesByBytes.ts"
 import { isFullScale } from "../../../testing/scale.ts"
 
 const jobs = DJobs.make("jobs", { value: Schema.String, result: Schema.String })

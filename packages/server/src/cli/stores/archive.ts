@@ -16,12 +16,13 @@ import * as Flag from "effect/cli/Flag"
 import { Archive, type Store } from "@weft/domain"
 import type { ImportError } from "@weft/domain/Archive"
 import { auditLog, permissionsMap } from "@weft/domain/core/SystemKeys"
-import { asImport, Description } from "@weft/domain/internal"
+import { asImport, Description, firstLineOf } from "@weft/domain/internal"
 import * as Catalog from "@weft/domain/internal/Catalog"
 import { hasCode } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { onStore, refuse, target, warnOfOldPermissions } from "../common.ts"
 import { toggle } from "../flags.ts"
+import { type Input, openInput } from "../input.ts"
 import { failIfLeftOut, partial, sayLeftOut } from "../leftOut.ts"
 import { escaped, printRows } from "../output.ts"
 import { progress } from "../progress.ts"
@@ -195,9 +196,8 @@ export const exported = Command.make(
  * Fails if an export was truncated, for example by a full disk. With `--replace`, the import would delete the data that
  * the missing part had.
  */
-const checkComplete = Effect.fnUntraced(function* (file: string, bytes: number) {
-  const fs = yield* FileSystem.FileSystem
-  const end = yield* Stream.mkString(Stream.decodeText(fs.stream(file, { offset: Math.max(0, bytes - maxEndBytes) })))
+const checkComplete = Effect.fnUntraced(function* ({ bytes, name: file, size }: Input) {
+  const end = yield* Stream.mkString(Stream.decodeText(bytes(Math.max(0, size - maxEndBytes))))
   if (/\{\s*"end"\s*:\s*true\s*\}\s*$/.test(end)) return
   return yield* refuse(
     `${file} is not a complete export: its last line is not {"end":true}. Nothing was changed. Use another export. To import the lines that this one has, end it with that line.`
@@ -224,46 +224,52 @@ export const imported = Command.make(
     replace: toggle("replace", "Replaces what the collections contain. Otherwise they must be empty"),
     dryRun: toggle("dry-run", "Only checks the file and the store. An import does that first, too")
   },
-  Effect.fnUntraced(function* ({ dryRun, file, json, replace, ...options }) {
-    const fs = yield* FileSystem.FileSystem
-    const text = Stream.decodeText(fs.stream(file))
-    const first = yield* Stream.runHead(Stream.splitLines(text))
-    const collections = yield* Effect.try({
-      try: () => Catalog.ofExport(Option.getOrElse(first, () => "")),
-      catch: String
-    }).pipe(
-      Effect.catch((problem) =>
-        refuse(
-          `${file} is not an export that this version can read (${problem}). Nothing was changed. For a backup, use \`weft restore\``
+  Effect.fnUntraced(
+    function* ({ dryRun, file, json, replace, ...options }) {
+      const input = yield* openInput(file)
+      const { size: bytes, text } = input
+      const first = yield* firstLineOf(text)
+      const collections = yield* Effect.try({
+        try: () => Catalog.ofExport(first ?? ""),
+        catch: String
+      }).pipe(
+        Effect.catch((problem) =>
+          refuse(
+            `${file} is not an export that this version can read (${problem}). Nothing was changed. For a backup, use \`weft restore\``
+          )
         )
       )
-    )
-    const bytes = Number((yield* fs.stat(file)).size)
-    yield* checkComplete(file, bytes)
-    const stored = collections.filter(({ name }) => name !== auditLog)
-    const closes = stored.length > 1 && stored.some(hasWork)
-    const count = yield* progress("bytes", dryRun ? bytes : 2 * bytes)
-    const counted = text.pipe(Stream.tap((part) => count(Buffer.byteLength(part))))
-    let lines = 0
-    const incomplete = `The import is not complete, and what it has begun to fill can't be used. Import ${file} again`
-    const store = Archive.import(collections, counted, { replace }).pipe(
-      Stream.runForEach(({ line }) => Effect.sync(() => void (lines = line))),
-      Effect.catchTag("StoreError", (error): Effect.Effect<never, CliError.UserError | StoreError> =>
-        !hasCode(error, "NotEmpty") ? refuse(`${incomplete} when this is fixed: ${textOf(error)}`) : Effect.fail(error)
-      ),
-      Effect.onInterrupt(() => Console.error(`${incomplete}.`))
-    )
-    // A dry run comes first. Otherwise a bad line would be found after the collections were emptied and marked.
-    const check = Stream.runLast(Archive.import(collections, counted, { replace, dryRun: true }))
-    const checked = Effect.map(check, (last) => void (lines = Option.getOrThrow(last).line))
-    const live = dryRun ? checked : Effect.andThen(check, store)
-    const closed = dryRun
-      ? asImport(() => checked, undefined)
-      : asImport((isUnfinished) => Effect.andThen(check, announceClosing(isUnfinished)), store)
-    yield* onStore({ ...options, create: !dryRun }, closes ? closed : live)
-    yield* printRows(json, [{ collections: stored.length, lines }])
-    if (stored.length < collections.length)
-      yield* Console.error(`${auditLog} was skipped, because an import never changes the audit log.`)
-    if (!dryRun && stored.some(({ name }) => name === permissionsMap)) yield* warnOfOldPermissions("export")
-  }, handleErrors)
+      yield* checkComplete(input)
+      const stored = collections.filter(({ name }) => name !== auditLog)
+      const closes = stored.length > 1 && stored.some(hasWork)
+      const count = yield* progress("bytes", dryRun ? bytes : 2 * bytes)
+      const counted = text.pipe(Stream.tap((part) => count(Buffer.byteLength(part))))
+      let lines = 0
+      const incomplete = `The import is not complete, and what it has begun to fill can't be used. Import ${file} again`
+      const store = Archive.import(collections, counted, { replace }).pipe(
+        Stream.runForEach(({ line }) => Effect.sync(() => void (lines = line))),
+        Effect.catchTag("StoreError", (error): Effect.Effect<never, CliError.UserError | StoreError> =>
+          !hasCode(error, "NotEmpty")
+            ? refuse(`${incomplete} when this is fixed: ${textOf(error)}`)
+            : Effect.fail(error)
+        ),
+        Effect.catchTag("InputError", ({ message }) => refuse(`${message}. ${incomplete}.`)),
+        Effect.onInterrupt(() => Console.error(`${incomplete}.`))
+      )
+      // A dry run comes first. Otherwise a bad line would be found after the collections were emptied and marked.
+      const check = Stream.runLast(Archive.import(collections, counted, { replace, dryRun: true }))
+      const checked = Effect.map(check, (last) => void (lines = Option.getOrThrow(last).line))
+      const live = dryRun ? checked : Effect.andThen(check, store)
+      const closed = dryRun
+        ? asImport(() => checked, undefined)
+        : asImport((isUnfinished) => Effect.andThen(check, announceClosing(isUnfinished)), store)
+      yield* onStore({ ...options, create: !dryRun }, closes ? closed : live)
+      yield* printRows(json, [{ collections: stored.length, lines }])
+      if (stored.length < collections.length)
+        yield* Console.error(`${auditLog} was skipped, because an import never changes the audit log.`)
+      if (!dryRun && stored.some(({ name }) => name === permissionsMap)) yield* warnOfOldPermissions("export")
+    },
+    Effect.catchTag("InputError", ({ message }) => refuse(`${message}. Nothing was changed.`)),
+    handleErrors
+  )
 ).pipe(Command.withDescription("Imports a file written by `weft export`"))

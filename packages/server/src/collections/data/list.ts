@@ -8,6 +8,7 @@ import { changeOf, omittable, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "./clear.ts"
+import { sendItems } from "../writes/largeCalls.ts"
 import { optionalValue, readFirst } from "../writes/readFirst.ts"
 
 const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
@@ -45,9 +46,10 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
 
 type ListTable<A> = ReturnType<typeof listTable<A>>
 
-const listHandle = <A>({ listen, name, send }: Stub<ListTable<A>>): DList<A, Remote> => {
-  const appendAll = (values: Iterable<A>) => send("appendAll", { values: Array.from(values) })
-  const prependAll = (values: Iterable<A>) => send("prependAll", { values: Array.from(values) })
+const listHandle = <A>(stub: Stub<ListTable<A>>): DList<A, Remote> => {
+  const { listen, name, send } = stub
+  const appendAll = (given: Iterable<A>) => sendItems(stub, given, {}, (values) => send("appendAll", { values }))
+  const prependAll = (given: Iterable<A>) => sendItems(stub, given, {}, (values) => send("prependAll", { values }))
   const remove = (index: number) => send("remove", { index })
   const size = send("size", {})
   return {

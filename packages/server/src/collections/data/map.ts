@@ -12,7 +12,7 @@ import * as Schema from "effect/Schema"
 import type * as Stream from "effect/Stream"
 import * as Struct from "effect/Struct"
 import type { DMap, MapIndex, MapTotal, SetOptions, UniqueIndex } from "@weft/domain/DMap"
-import { boundFields, failIfMissing, unlessUndefined } from "@weft/domain/internal/client"
+import { boundFields, failIfMissing, unlessUndefined, withAllItems } from "@weft/domain/internal/client"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
 import {
@@ -43,6 +43,7 @@ import {
   type Types
 } from "../Kind.ts"
 import { clearOf, clearTable } from "./clear.ts"
+import { sendItems } from "../writes/largeCalls.ts"
 import { rangeReadsHandle, rangeReadsTable } from "./rangeReads.ts"
 import { oneValue, optionalValue, readFirst } from "../writes/readFirst.ts"
 import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
@@ -192,12 +193,13 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>): DMap<K, V, Remote> => {
     ...rangeReadsHandle<K, K, V>(stub),
     name,
     get: (key) => send("get", { key }),
-    getMany: (keys) => send("getMany", { keys: Array.from(keys) }),
+    getMany: (given) => withAllItems(given, (keys) => send("getMany", { keys })),
     has: (key) => send("has", { key }),
     getVersioned,
     set: (key, value, options) => send("set", { key, value }, options),
     getAndSet: (key, value, options) => send("getAndSet", { key, value }, options),
-    setMany: (given, options) => send("setMany", { entries: Array.from(given) }, options),
+    setMany: (given, options) =>
+      sendItems(stub, given, { keyOf: (entry) => entry?.[0] }, (entries) => send("setMany", { entries }, options)),
     // Reads first, because `value` must not be called for a key that is present.
     getOrSet: (key, value, options) =>
       Effect.flatMap(send("get", { key }), (found) =>
@@ -205,7 +207,7 @@ const mapHandle = <K, V>(stub: Stub<MapTable<K, V>>): DMap<K, V, Remote> => {
       ),
     compareAndSet: (key, expected, value, options) => send("compareAndSet", { key, expected, value }, options),
     remove: (key) => send("remove", { key }),
-    removeMany: (keys) => send("removeMany", { keys: Array.from(keys) }),
+    removeMany: (given) => withAllItems(given, (keys) => send("removeMany", { keys })),
     removeRange: removeRangeOf<K>(send),
     update: (key, f, options) => failIfMissing(name, key, swap(key, Option.map(f), options)),
     modify: (key, f, options) => swap(key, Option.map(f), options),
@@ -283,7 +285,7 @@ type TotalTable<I> = ReturnType<typeof totalTable<I>>
 
 const totalHandle = <I>({ send }: Stub<TotalTable<I>>): MapTotal<I, Remote> => ({
   get: (key) => Effect.map(send("totalsAt", { keys: [key] }), ([total]) => total!),
-  getMany: (keys) => send("totalsAt", { keys: Array.from(keys) }),
+  getMany: (given) => withAllItems(given, (keys) => send("totalsAt", { keys })),
   entries: (range) => send("totals", { range })
 })
 

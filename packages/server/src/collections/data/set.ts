@@ -1,15 +1,17 @@
 /** Sets (`DSet`) over RPC: the table of operations that a server runs, and the client's handle that calls them. */
 import * as Option from "effect/Option"
+import { identity } from "effect/Function"
 import * as Schema from "effect/Schema"
 import type { SetOptions } from "@weft/domain/DMap"
 import type { DSet } from "@weft/domain/DSet"
-import { boundFields, unlessUndefined } from "@weft/domain/internal/client"
+import { boundFields, unlessUndefined, withAllItems } from "@weft/domain/internal/client"
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import { fromStart, limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "./clear.ts"
+import { sendItems } from "../writes/largeCalls.ts"
 import { readFirst } from "../writes/readFirst.ts"
 import { removeFirstCall, removeRangeOf } from "./removeRange.ts"
 
@@ -43,13 +45,16 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
 
 type SetTable<A> = ReturnType<typeof setTable<A>>
 
-const setHandle = <A>({ listen, name, send }: Stub<SetTable<A>>): DSet<A, Remote> => ({
+const setHandle = <A>({ connection, listen, name, send, store }: Stub<SetTable<A>>): DSet<A, Remote> => ({
   name,
   has: (value) => send("has", { value }),
   add: (value, options?: SetOptions) => send("add", { value }, options),
-  addMany: (values, options) => send("addMany", { values: Array.from(values) }, options),
+  addMany: (given, options) =>
+    sendItems({ connection, name, store }, given, { keyOf: identity, maySkip: true }, (values) =>
+      send("addMany", { values }, options)
+    ),
   remove: (value) => send("remove", { value }),
-  removeMany: (values) => send("removeMany", { values: Array.from(values) }),
+  removeMany: (given) => withAllItems(given, (values) => send("removeMany", { values })),
   removeRange: removeRangeOf<A>(send),
   values: (range) => send("values", { range }),
   first: (range) => send("first", { range }),

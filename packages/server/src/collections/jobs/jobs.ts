@@ -500,7 +500,7 @@ const jobsHandle = <A, B>(
   ...workersOf({ connection, listen, name, send, store }, schemas),
   ...controlsHandle(send),
   name,
-  ...addingHandle<A, B>(name, send),
+  ...addingHandle<A, B>({ connection, name, store }, send),
   ...bulkHandle<A>(send),
   awaitResult: (id) => beginWait(connection, send("awaitResult", { id })),
   get: (id) => send("get", { id }),

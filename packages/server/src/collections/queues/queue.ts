@@ -25,6 +25,7 @@ import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leas
 import { limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "../data/clear.ts"
+import { sendItems } from "../writes/largeCalls.ts"
 import type { HeldLease } from "../leases/HeldLease.ts"
 import { Dropped, type LeaseCalls, type WithLease } from "../leases/leases.ts"
 import { deliveryOf, remoteHandlers, revoking, runRemoteWorker } from "../leases/remoteHandlers.ts"
@@ -215,14 +216,14 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, schema: Wire<A>): DPriorityQu
       untilDone(connection, send("offer", { value, priority: options?.priority }, options), send("offerReady", {})),
     offerIfRoom: (value, options?: PriorityOptions) =>
       send("offerIfRoom", { value, priority: options?.priority }, options),
-    offerAll: (given, options) => {
-      const values = Array.fromIterable(given)
-      return untilDone(
-        connection,
-        send("offerAll", { values, priority: options?.priority }, options),
-        send("offerAllReady", { values })
-      )
-    },
+    offerAll: (given, options) =>
+      sendItems(stub, given, { maySkip: true }, (values) =>
+        untilDone(
+          connection,
+          send("offerAll", { values, priority: options?.priority }, options),
+          send("offerAllReady", { values })
+        )
+      ),
     take: takeOne(beginWait),
     takeN: (count) => takeBetween(count, count),
     takeBetween: (min, max) => takeBetween(min, Math.min(max, Number.MAX_SAFE_INTEGER)),

@@ -15,6 +15,7 @@ import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { sendItems } from "../writes/largeCalls.ts"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
 import { Description } from "@weft/domain/internal"
@@ -290,7 +291,7 @@ const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, n
 
 const topicHandle = <A>(stub: Stub<TopicTable<A>>): RemoteTopic<A> => {
   const { connection, listen, name, send } = stub
-  const publishAll = (values: Iterable<A>) => send("publishAll", { values: Array.from(values) })
+  const publishAll = (given: Iterable<A>) => sendItems(stub, given, {}, (values) => send("publishAll", { values }))
   return {
     name,
     publish: (value) => publishAll([value]),

@@ -25,6 +25,8 @@ export const Identified = Schema.Struct({
     version: Schema.Finite,
     atMillis: Schema.Finite
   }),
-  verdict: Schema.Literals(["same", "rolledBack", "emptied"])
+  verdict: Schema.Literals(["same", "rolledBack", "emptied"]),
+  /** The limit of the store, for a typed client (`largeCalls.ts`). */
+  requestWrites: Schema.optionalKey(Schema.Int)
 })
 export type Identified = typeof Identified.Type

@@ -81,7 +81,12 @@ const closeIfForbidden = Effect.fnUntraced(function* (store: StoreKey<any>, id: 
  * them.
  */
 export const sessionsIn = (store: StoreKey<any>, headers: Headers): Sessions => ({
-  identity: Effect.flatMap(store, ({ engine }) => StoreCheck.of(engine.backend).identify(headers, "typed")),
+  identity: Effect.flatMap(store, ({ engine }) =>
+    Effect.map(StoreCheck.of(engine.backend).identify(headers, "typed"), (identified) => ({
+      ...identified,
+      requestWrites: engine.limits.requestWrites
+    }))
+  ),
   open: (name, leaseMillis, owner) =>
     withId(name, (id) =>
       ClientSessions.open(

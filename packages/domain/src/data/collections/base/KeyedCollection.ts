@@ -76,7 +76,7 @@ export class KeyedCollection<K, V> {
     this.base.checkedOperation("has", (tx) => this.base.getLive(tx, this.cellKey(tx, key)) !== undefined)
 
   readonly removeMany = (keys: Iterable<K>) => {
-    const removed = forPages(this.base, "removeMany", Array.from(keys), (tx, given) => {
+    const removed = forPages(this.base, "removeMany", keys, (tx, given) => {
       const list = given.map((key) => this.encode(key, schemaContextOf(tx)))
       tx.prefetch(list, [])
       given.forEach((key, i) => this.placement.checkRemoval(tx, key, list[i]!))

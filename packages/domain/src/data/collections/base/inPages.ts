@@ -11,11 +11,15 @@ import { hasCode } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Range } from "../../../core/commits/Commit.ts"
 import { type Key, successor } from "../../../core/keys/Key.ts"
+import { typeId } from "../../../core/typeId.ts"
+import type { Value } from "../../../core/values/Value.ts"
 import { readAroundGaps, type SelectedRange } from "../../schema/keys/KeyRange.ts"
 import { pageItems } from "../../../stm/store/scan.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { countWork } from "../../../stm/operations/countWork.ts"
+import { maxPageBytes } from "../../../stm/operations/pagesByBytes.ts"
 import { attemptOf, transact } from "../../../stm/run/runTransaction.ts"
+import { BulkInput, iteratorTooLong, maxIteratorBytes } from "./BulkInput.ts"
 import type { Collection } from "./Collection.ts"
 
 type Results<A> = Effect.Effect<ReadonlyArray<A>, StoreError, any>
@@ -54,28 +58,97 @@ const inOneTransaction = <A>(
   )
 }
 
+/** Thrown if the values of a page are too large to be encoded together. `fitting` of them are not. */
+class PageTooLarge {
+  static readonly is = typeId(this, "PageTooLarge")
+  readonly fitting: number
+  constructor(fitting: number) {
+    this.fitting = fitting
+  }
+}
+
+/**
+ * Runs the operation of one page. That encodes all values before it writes one, so the limits on writes would come too
+ * late for a page of large values. Such a page is given up, and not refused, because its keys may repeat.
+ */
+const runPage = <B>({ values }: Collection<any>, tx: TxView, run: () => B): B | PageTooLarge => {
+  let bytesLeft = 2 * maxPageBytes
+  let count = 0
+  const onValue = ({ size }: Value) => {
+    if ((bytesLeft -= size) < 0 && count > 0) throw new PageTooLarge(count)
+    count++
+  }
+  try {
+    return values.watchEncoding(tx, onValue, run)
+  } catch (thrown) {
+    if (!PageTooLarge.is(thrown)) throw thrown
+    tx.undoWrites()
+    return thrown
+  }
+}
+
+/** What a transaction keeps for each key that it has read, in bytes of memory. */
+const readBytes = 300
+
 /**
  * Makes a call on a list of arguments, such as `setMany`. `run` gets each page of them, and returns its results, if
- * any.
+ * any. The writes of the transaction end a list that is too long (`writeLimits.ts`).
  */
 export const forPages = <A, B>(
   base: Collection<any>,
   label: string,
-  given: ReadonlyArray<A>,
+  given: Iterable<A> | BulkInput<A>,
   run: (tx: TxView, page: ReadonlyArray<A>) => ReadonlyArray<B> | void,
   kind: "operation" | "checkedOperation" = "operation"
 ): Results<B> => {
+  const input = BulkInput.is(given) ? given : new BulkInput(given)
+  const runAll = (tx: TxView, page: ReadonlyArray<A>) => {
+    const results = run(tx, page) ?? []
+    countWork(tx, page.length)
+    return results
+  }
+  const { items } = input
+  if (input.isComplete && items.length <= 1) return base[kind](label, (tx) => runAll(tx, items))
   const step = (page: ReadonlyArray<A>) =>
-    base[kind](label, (tx) => {
-      const results = run(tx, page) ?? []
-      countWork(tx, page.length)
-      return results
-    })
-  if (given.length <= pageItems) return step(given)
-  return inOneTransaction(base, label, function* () {
-    for (let from = 0; from < given.length; from += pageItems) yield step(given.slice(from, from + pageItems))
-  })
+    base[kind](label, (tx) => (page.length === 1 ? runAll(tx, page) : runPage(base, tx, () => runAll(tx, page))))
+  const pageByPage = (firstLength: number) =>
+    transact(allPages(input, step, firstLength), base.store, { label: `${base.name}.${label}` })
+  if (!input.isComplete || items.length > pageItems) return pageByPage(pageItems)
+  return Effect.flatMapEager(step(items), (results) =>
+    PageTooLarge.is(results) ? pageByPage(shorter(items.length, results)) : Effect.succeed(results)
+  )
 }
+
+const shorter = (length: number, { fitting }: PageTooLarge): number => Math.ceil(Math.min(length, fitting) / 2)
+
+const allPages = <A, B>(
+  input: BulkInput<A>,
+  step: (page: ReadonlyArray<A>) => Effect.Effect<ReadonlyArray<B> | PageTooLarge, StoreError, any>,
+  firstLength: number
+): Results<B> =>
+  Effect.gen(function* () {
+    const attempt = yield* Effect.withFiber((fiber) => Effect.succeed(attemptOf(fiber)!))
+    const all: Array<B> = []
+    // No limit of the store ends an iterator whose items write nothing, such as absent keys to remove.
+    let unwrittenBytes = 0
+    for (let from = 0, length = firstLength; ;) {
+      const { pulledBytes } = input
+      const { entries, writeCount } = attempt.journal
+      const keyCount = entries.length
+      const page = input.page(from, length)
+      if (page.length === 0) return all
+      const results = yield* step(page)
+      if (PageTooLarge.is(results)) {
+        length = shorter(page.length, results)
+        continue
+      }
+      for (const each of results) all.push(each)
+      from += page.length
+      if (input.isComplete || 2 * (attempt.journal.writeCount - writeCount) >= page.length) continue
+      unwrittenBytes += input.pulledBytes - pulledBytes + readBytes * (attempt.journal.entries.length - keyCount)
+      if (unwrittenBytes > maxIteratorBytes) return yield* iteratorTooLong(unwrittenBytes)
+    }
+  })
 
 /** What one operation reads of a range. That operation may run several times. */
 export interface RangeSlice {

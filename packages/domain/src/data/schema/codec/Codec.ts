@@ -17,6 +17,7 @@ import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import * as SchemaBinary from "effect/encoding/SchemaBinary"
 import { hasMetadata, withoutMetadata } from "../../../core/values/ValueMetadata.ts"
+import { defaults, maxValueDepth } from "../../../core/commits/Limits.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { atKey, formatEntry } from "../../../core/keys/KeyDecode.ts"
 import { withEagerJson } from "./eagerJson.ts"
@@ -26,6 +27,7 @@ import { type Orderer, ordererOf } from "./fieldOrder.ts"
 import { findRoundTripDiff, formatDiff, mayFailOnRead, mayLose, withoutContents } from "./readBack.ts"
 import { hasRedacted } from "./redacted.ts"
 import { withStrictRecords } from "./strictRecords.ts"
+import { depthTestOf, findExcess, tooDeep } from "./valueLimits.ts"
 import { withVisibleTags } from "./visibleTags.ts"
 import * as Shape from "../../../core/values/Shape.ts"
 import { Layouts } from "../../../core/values/ShapeLayout.ts"
@@ -35,6 +37,7 @@ import { deepFreeze, isShareable } from "../../../core/values/Sharing.ts"
 import { hasReplacementCharacter, findLoneSurrogate } from "../../../core/values/WellFormed.ts"
 import { invalidInput, undecodable } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
+import { valueTooLarge } from "../../../stm/kernel/refusals.ts"
 import { typeId } from "../../../core/typeId.ts"
 import { hasWaited, isMissingSetting, mustBeSynchronous, runForCaller, type SchemaContext } from "../synchronous.ts"
 import { unlessWriteOnly } from "./writeOnly.ts"
@@ -115,6 +118,7 @@ export class Codec<A> implements LazyEncoder {
    * are made only when a store needs them.
    */
   private readonly isText: boolean
+  private readonly mayBeTooDeep: boolean
   readonly schema: Schema.Constraint
   private validator: ((input: unknown) => boolean) | undefined = undefined
 
@@ -155,6 +159,22 @@ export class Codec<A> implements LazyEncoder {
     this.isText = this.isStoredAsIs && this.format.toBytes === Bytes.encodeString
     this.orderFields = this.isTransformed ? undefined : ordererOf(schema.ast)
     this.isShareable = this.isPrimitive || isShareable(schema.ast)
+    this.mayBeTooDeep = depthTestOf(schema.ast) !== undefined
+  }
+
+  /**
+   * Throws `StoreError` (`LimitExceeded`) if a new value is too deep. `encode` does not check that, because it also
+   * converts stored values, which may be from before the limit.
+   *
+   * The same walk refuses a value far beyond `valueBytes`, because JSON is encoded in the heap. Only a transformation
+   * could make it small enough.
+   */
+  checkDepth(input: unknown, key: Key, valueBytes = Infinity): void {
+    if (!this.mayBeTooDeep) return
+    const maxBytes = this.isTransformed ? Infinity : 4 * Math.max(valueBytes, defaults.valueBytes)
+    const excess = findExcess(this.schema.ast, input, maxValueDepth, maxBytes)
+    if (excess === "depth") throw tooDeep(`The value for ${formatEntry(key)}`, atKey(key))
+    if (excess !== undefined) throw valueTooLarge(key, excess.bytes, valueBytes)
   }
 
   /** Throws `StoreError` (`Undecodable`) if what a migration returned does not match the Schema. */

@@ -26,11 +26,14 @@ import * as Redacted from "effect/Redacted"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
+import * as SchemaIssue from "effect/SchemaIssue"
 import * as Shape from "../../../core/values/Shape.ts"
 import { Layouts } from "../../../core/values/ShapeLayout.ts"
 import { rewriteAll } from "../astCopies.ts"
 import { isPlain } from "../json/unknownJson.ts"
 import { isEveryString, isStamp, typeIdOf } from "../keys/keyParts.ts"
+import { isDefect, isJson } from "./astKinds.ts"
+import { depthTestOf, isTooDeep } from "./valueLimits.ts"
 import { unlessWriteOnly } from "./writeOnly.ts"
 
 /** A part of a value that reads back as something else. */
@@ -68,13 +71,6 @@ export const formatDiff = ({ path, read, written }: RoundTripDiff): string => {
   )
 }
 
-const isJson = (ast: SchemaAST.AST): boolean =>
-  ["Unknown", "Any", "ObjectKeyword"].includes(ast._tag) || /^effect\/schema\/(Mutable)?Json$/.test(typeIdOf(ast))
-
-/** `Schema.Defect` keeps the name and message of an error, and is meant to lose the rest. */
-const isDefect = (ast: SchemaAST.AST): boolean =>
-  ast._tag === "Unknown" && ast.encoding !== undefined && isJson(ast.encoding[0].to)
-
 /** Whether a value of one member of a union may be taken for a value of another. */
 export const hasOverlap = memoize((union: SchemaAST.AST) => {
   const shape = Shape.of({ ast: union })
@@ -111,7 +107,7 @@ export const mayLose: (ast: SchemaAST.AST) => boolean = memoize((ast) => {
 })
 
 /** Whether a node passes a test, or any node in it or in its encoded side. Doesn't look into a `Suspend`. */
-const hasNode = (root: SchemaAST.AST, test: (node: SchemaAST.AST) => boolean): boolean => {
+export const hasNode = (root: SchemaAST.AST, test: (node: SchemaAST.AST) => boolean): boolean => {
   let isFound = false
   rewriteAll(root, (node) => {
     isFound ||= test(node)
@@ -145,9 +141,17 @@ const checksChangedForm = (node: SchemaAST.AST): boolean => {
  */
 export const mayFailOnRead: (ast: SchemaAST.AST) => boolean = memoize((ast) => hasNode(ast, checksChangedForm))
 
-/** Like `Schema.encodeUnknownEffect(codec)`, but fails for a value that would not decode. `codec` stores `schema`. */
+/**
+ * Like `Schema.encodeUnknownEffect(codec)`, but fails for a value that would not decode, or is too deep. `codec` stores
+ * `schema`.
+ */
 export const readableEncoder = <E, RD, RE>(schema: Schema.Constraint, codec: Schema.Codec<unknown, E, RD, RE>) => {
-  const [encode, decode] = [Schema.encodeUnknownEffect(codec), Schema.decodeUnknownEffect(codec)]
+  const [encodeAny, decode] = [Schema.encodeUnknownEffect(codec), Schema.decodeUnknownEffect(codec)]
+  const exceedsDepth = depthTestOf(schema.ast)
+  const encode = (value: unknown): ReturnType<typeof encodeAny> =>
+    exceedsDepth?.(value) === true
+      ? Effect.fail(new Schema.SchemaError(new SchemaIssue.InvalidValue({ message: `The value ${isTooDeep}` })))
+      : encodeAny(value)
   if (!mayFailOnRead(schema.ast)) return encode
   // The writer may lack a service that only the decoder needs.
   const tryDecode = (encoded: E) => unlessWriteOnly(decode(encoded) as Effect.Effect<unknown, Schema.SchemaError>)

@@ -23,6 +23,7 @@ import { encryptedInKey, type IsEncrypted, wouldStoreInClear } from "./encrypted
 import { sortable, unorderedParts } from "./keyOrder.ts"
 import { firstPartsOf, isString, membersOf, schemaOf, wholeLengthOf } from "./keyParts.ts"
 import { findRoundTripDiff, formatDiff, mayFailOnRead, mayLose } from "../codec/readBack.ts"
+import { depthTestOf, tooDeep } from "../codec/valueLimits.ts"
 import { requireSynchronous, runForCaller, type SchemaContext } from "../synchronous.ts"
 
 export { type Part, Stamp } from "../../../core/keys/Key.ts"
@@ -105,6 +106,7 @@ export class KeyOf<K> {
   private encodeBeginning: ReturnType<typeof prefixEncoderOf> | undefined = undefined
   /** Whether a valid key may be stored in a form that `decode` refuses. */
   private readonly mayFailOnRead: boolean
+  private readonly exceedsDepth: ((key: unknown) => boolean) | undefined
   /** Unset if the Schema transforms nothing. */
   readonly isEncrypted: IsEncrypted | undefined
 
@@ -121,6 +123,7 @@ export class KeyOf<K> {
     this.decoder = Schema.decodeUnknownEffect(schema)
     this.mayFailOnRead = isDecoded && mayFailOnRead(declared.ast)
     this.isEncrypted = encryptedInKey(declared)
+    this.exceedsDepth = depthTestOf(declared.ast)
     this.label = label
     this.ast = schema.ast
   }
@@ -182,6 +185,7 @@ export class KeyOf<K> {
     const plain = this.encodeQuickly?.(key)
     // The cast is right: the quick encoder returns only a primitive or a tuple of primitives.
     if (plain !== undefined) return plain as Part
+    if (this.exceedsDepth?.(key) === true) throw tooDeep(`A key of ${this.label}`, inCollection(prefix))
     const exit = this.primitiveType === undefined ? this.run(this.encoder, key, context) : undefined
     if (exit === undefined)
       throw this.invalid(`expected a ${this.primitiveType}, got ${key === null ? "null" : typeof key}`, prefix)

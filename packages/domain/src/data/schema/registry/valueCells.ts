@@ -9,6 +9,7 @@ import type { Entry } from "../../../core/commits/Commit.ts"
 import { type Key, type KeySpan, successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import { schemaNumberOf } from "../../../core/values/ValueCodec.ts"
+import { bytesOfEntry, PageLength } from "../../../stm/store/PageLength.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import { type StoreKey, storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { Item } from "../../../stm/kernel/TxView.ts"
@@ -43,19 +44,25 @@ export const cellsOf = (name: string): ValueLocations => ({
   tagOf: ({ number }) => number
 })
 
-/** Reads the first cells of a range. `next`: where to continue, if there may be more. */
-export const readPage = (
-  store: StoreKey<any>,
-  { end, start }: KeySpan
-): Effect.Effect<{ readonly entries: ReadonlyArray<Entry>; readonly next: Key | undefined }, StoreError, any> =>
-  inSmallSteps(pageCells, (limit) =>
+export interface CellPage {
+  readonly entries: ReadonlyArray<Entry>
+  /** Where to continue, if there may be more. */
+  readonly next: Key | undefined
+}
+
+/** Returns a function that reads the page that begins at a key, for one pass up to `end`. */
+export const pageReader = (store: StoreKey<any>, end: Key) => {
+  const lengths = new PageLength(pageCells)
+  return (start: Key): Effect.Effect<CellPage, StoreError, any> =>
     Effect.flatMap(storeIn(store), ({ engine }) =>
-      Effect.map(engine.backend.read({ keys: [], ranges: [{ start, end, limit }] }), ({ ranges }) => {
-        const entries = ranges[0]!
-        return { entries, next: entries.length < limit ? undefined : successor(entries.at(-1)!.key) }
-      })
+      inSmallSteps(lengths.next, (limit) =>
+        Effect.map(engine.backend.read({ keys: [], ranges: [{ start, end, limit }] }), ({ ranges: [all] }) => {
+          const entries = lengths.fit(all!, bytesOfEntry)
+          return { entries, next: entries === all && all.length < limit ? undefined : successor(entries.at(-1)!.key) }
+        })
+      )
     )
-  )
+}
 
 /** Whether a value of a schema is stored. Reads the locations until it finds such a value. */
 export const hasValueOf = Effect.fnUntraced(function* (
@@ -65,8 +72,9 @@ export const hasValueOf = Effect.fnUntraced(function* (
 ) {
   const tag = locations.tagOf(schema)
   for (const { end, start: first } of yield* locations.spans) {
+    const readPage = pageReader(store, end)
     for (let start: Key | undefined = first; start !== undefined;) {
-      const page: Effect.Success<ReturnType<typeof readPage>> = yield* readPage(store, { start, end })
+      const page: CellPage = yield* readPage(start)
       if (page.entries.some(({ cell, key }) => locations.tagIn({ key, value: cell.value }) === tag)) return true
       start = page.next
     }

@@ -2,7 +2,7 @@
 import { wholeNumber } from "../../../backend/input/numbers.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { jobLimitExceeded } from "../stored/newJob.ts"
-import { maxPageBytes, pageOf } from "../stored/pages.ts"
+import { maxPageBytes, pageOf } from "../../../stm/operations/pagesByBytes.ts"
 import * as Flows from "../stored/states/flows.ts"
 import type { DJobs, JobRef } from "../types/JobTypes.ts"
 

@@ -6,6 +6,7 @@
  * failures, so that their steps run again.
  */
 import * as Schema from "effect/Schema"
+import { hasAnyDepth } from "../../../data/schema/codec/valueLimits.ts"
 import { effectPrefixes } from "../../../stm/interop/workflowNames.ts"
 
 /** Names an execution. */
@@ -252,7 +253,7 @@ export const Entry = Schema.Struct({
   withheld: Schema.optionalKey(Schema.Json),
   /** Only in the `clock` of a backoff: the label of the failure that has ended the attempt. */
   failed: Schema.optionalKey(Schema.String)
-})
+}).annotate(hasAnyDepth)
 export type Entry<K extends Kind = Kind> = Omit<typeof Entry.Type, "value"> & { readonly value: Values[K] }
 
 export type Key = readonly [workflow: string, id: string, Kind, name: string]

@@ -16,6 +16,7 @@ import * as Result from "effect/Result"
 import type { StoreError } from "../../../../backend/StoreError.ts"
 import { type Key, prefixEnd, successor } from "../../../../core/keys/Key.ts"
 import type { KeyOf } from "../../../schema/keys/Key.ts"
+import { bytesOfItem, PageLength } from "../../../../stm/store/PageLength.ts"
 import { inSmallSteps, StepLimit } from "../../../../stm/store/StepLimit.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { Collection } from "../../base/Collection.ts"
@@ -46,9 +47,18 @@ const maxRunBytes = 8 * 1024 * 1024
 /** Postings that one transaction writes or looks for. */
 export const postingsPerStep = 1_000
 
-const readPage = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, after: Key, limit: number) => {
+const readPage = (
+  tx: TxView,
+  map: Indexes,
+  indexes: ReadonlyArray<Index>,
+  after: Key,
+  allowed: number,
+  lengths: PageLength
+) => {
   const { items } = map.base
-  const entries = tx.range({ start: successor(items + after), end: prefixEnd(items), limit })
+  const limit = Math.min(allowed, lengths.next)
+  const all = tx.range({ start: successor(items + after), end: prefixEnd(items), limit })
+  const entries = lengths.fit(all, bytesOfItem)
   // `failed` has the suffixes of the entries whose cells this process can't compute.
   const expected = indexes.map((index) => ({ index, postings: Array<Key>(), failed: Array<Key>() }))
   // A verification stores no cells, and must not stop the reads of those that exist.
@@ -65,7 +75,7 @@ const readPage = (tx: TxView, map: Indexes, indexes: ReadonlyArray<Index>, after
     }
   }
   const last = entries.at(-1)?.key.slice(items.length) ?? after
-  return { expected, last, count: entries.length, hasMore: entries.length === limit }
+  return { expected, last, count: entries.length, hasMore: entries !== all || all.length === limit }
 }
 
 /**
@@ -81,8 +91,9 @@ export const readRun = Effect.fnUntraced(function* (
 ) {
   const expected = indexes.map((index) => ({ index, postings: new SortedRun(), failed: new SortedRun() }))
   const run = { expected, last: after, count: 0, hasMore: true }
+  const lengths = new PageLength(maxBuildItems)
   const nextPage = inSmallSteps(maxBuildItems, (limit) =>
-    map.operation((tx) => readPage(tx, map, indexes, run.last, limit))
+    map.operation((tx) => readPage(tx, map, indexes, run.last, limit, lengths))
   )
   const bytes = () => expected.reduce((sum, { failed, postings }) => sum + failed.bytes + postings.bytes, 0)
   while (run.hasMore && run.count < maxEntries && bytes() < maxRunBytes) {

@@ -3,6 +3,7 @@
  * are all gone keeps a counter of 0 until the cleanup removes it (`TotalCells.ts`).
  */
 import * as Effect from "effect/Effect"
+import { withAllItems } from "../../base/BulkInput.ts"
 import type { Range as CellRange } from "../../../../core/commits/Commit.ts"
 import { toCounter } from "../../../../core/values/Value.ts"
 import type { Item, TxView } from "../../../../stm/kernel/TxView.ts"
@@ -41,7 +42,7 @@ export const totalHandle = <K, V>(indexes: MapIndexes<K, V>, name: string): MapT
   }
   return {
     get: (key) => Effect.map(getMany("get", [key]), ([total]) => total!),
-    getMany: (keys) => getMany("getMany", Array.from(keys)),
+    getMany: (keys) => withAllItems(keys, (all) => getMany("getMany", all)),
     entries: (range) => {
       const cellsOf = (total: IndexCells<K, V>, context: SchemaContext) => selectCells(total, range, context)
       return readRange(indexes, name, "entries", cellsOf, ({ index, plan, tx }) => {

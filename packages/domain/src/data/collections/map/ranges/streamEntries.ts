@@ -11,6 +11,7 @@ import type { StoreError } from "../../../../backend/StoreError.ts"
 import { channelsOfReads } from "../../../../core/keys/Channels.ts"
 import type { Key } from "../../../../core/keys/Key.ts"
 import type { Range } from "../../../schema/keys/KeyRange.ts"
+import { bytesOfItem, PageLength } from "../../../../stm/store/PageLength.ts"
 import { pageItems } from "../../../../stm/store/scan.ts"
 import { StepLimit } from "../../../../stm/store/StepLimit.ts"
 import { storeIn } from "../../../../stm/engine/StoreKey.ts"
@@ -62,10 +63,17 @@ const streamPages = <I, K, V, State>(
   { keep, runFirst, stateOf }: SnapshotKeeper<State>
 ): Entries<K, V> => {
   const steps = new StepLimit(pageItems)
-  const read = ({ after, rows }: Position, length: number) => {
+  const lengths = new PageLength(pageItems)
+  const read = ({ after, rows }: Position, allowed: number) => {
+    const length = Math.min(allowed, lengths.next)
     const page = new RangePage(after, rows, length)
     return source.readItems("stream", range, page, (tx, items) => {
       const entries = decodeEntries(source, tx, items)
+      // A page that `offset` skips has no items, and needs no memory.
+      lengths.note(
+        length,
+        items.reduce((sum, item) => sum + bytesOfItem(item), 0)
+      )
       const next = page.lastKey === undefined ? undefined : { after: page.lastKey, rows: rows + length }
       return { entries, next, state: rows === 0 && next !== undefined ? stateOf(tx) : undefined }
     })

@@ -4,6 +4,7 @@
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import { invalidInput, undecodable } from "../../../../backend/errors.ts"
+import { depthTestOf, tooDeep } from "../../../../data/schema/codec/valueLimits.ts"
 import * as JsonCodec from "../../../../data/schema/json/JsonCodec.ts"
 
 /** A result, an error or a checkpoint as it is stored (`Outputs.ts`). `schema` is the fingerprint of its Schema. */
@@ -34,11 +35,15 @@ const converterOf = <A>(schema: Schema.Codec<A, unknown>) => {
 
 const progress = converterOf(Schema.Json)
 
-/** Throws `StoreError` (`InvalidInput`) if the value is not JSON. */
-export const encodeProgress = (value: Schema.Json): Schema.Json =>
-  Result.getOrThrowWith(progress.toJson(value), (why) =>
+const exceedsDepth = depthTestOf(Schema.Json.ast)!
+
+/** Throws `StoreError`: `InvalidInput` if the value is not JSON, and `LimitExceeded` if it is too deep. */
+export const encodeProgress = (value: Schema.Json): Schema.Json => {
+  if (exceedsDepth(value)) throw tooDeep("The progress of a job")
+  return Result.getOrThrowWith(progress.toJson(value), (why) =>
     invalidInput(`The progress of a job must be JSON: ${why}. Nothing was done`)
   )
+}
 
 /**
  * Throws `StoreError` (`Undecodable`) if the JSON has an invalid type tag of `JsonCodec`. Only an import can have

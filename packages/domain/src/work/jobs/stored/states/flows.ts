@@ -30,7 +30,7 @@ import { keysAfter, type StoredJob } from "../JobKeys.ts"
 import type { JobMetadata, ParentLink } from "../JobValue.ts"
 import { invalidJobInput, jobLimitExceeded } from "../newJob.ts"
 import { Output } from "../outputs/outputCodec.ts"
-import { readInSteps } from "../pages.ts"
+import { readInSteps } from "../../../../stm/operations/pagesByBytes.ts"
 
 /**
  * The maximum number of children of one job. One commit must be able to add them with their parent, with up to 5 writes

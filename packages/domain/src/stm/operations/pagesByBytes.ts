@@ -1,10 +1,10 @@
 /**
- * Reads lists of jobs in pages that are bounded in bytes. A job may have a value or a result of megabytes, so a page
+ * Reads lists in pages that are bounded in bytes. A job or an item may have a value of megabytes, so a page
  * that was bounded only in number could exhaust the memory of a process or a server.
  */
-import type { Range } from "../../../core/commits/Commit.ts"
-import { successor } from "../../../core/keys/Key.ts"
-import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
+import type { Range } from "../../core/commits/Commit.ts"
+import { successor } from "../../core/keys/Key.ts"
+import type { Item, TxView } from "../kernel/TxView.ts"
 
 /** A page ends with the item that brings it to this many bytes: 4 MiB. */
 export const maxPageBytes = 4 * 1024 * 1024
