@@ -218,6 +218,17 @@ it("a failed execution keeps a wait open until it is resumed, and `get` shows ne
   })
 })
 
+it("a wait outlasts the client's timeout, even if it begins while no server is up", () =>
+  withServer(plain, function* ({ page, serve, store, work }) {
+    yield* work(orderWorker)
+    const ada = yield* page("ada")
+    const id = yield* ada.use(Effect.tap(order.start(payload), (started) => order.signal(started, "decided", "yes")))
+    const { use } = yield* page("bob", { servers: ["two"], timeout: "1 second", isService: true })
+    const waiting = yield* Effect.forkChild(use(order.awaitResult(id)))
+    yield* Effect.delay(serve("two", { login: loginWith("*") }, engineOn(store)), "10 seconds")
+    expect(yield* Fiber.join(waiting)).toEqual({ cents: 5n, decision: "yes" })
+  }))
+
 it("an execution that has expired is gone", () =>
   withServer(plain, function* ({ page, work }) {
     yield* work(orderWorker, { keep: "1 second" })
