@@ -13,7 +13,9 @@ import {
 import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
+import { currentCaller } from "../auth/Caller.ts"
 import type { Need } from "../auth/needs.ts"
+import { permitOf } from "../auth/Permit.ts"
 import { ifPermitted, type Authorize, requirePermissions } from "../auth/permitted.ts"
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import type { FindDisputed, IdempotencyKey, Member, Merge, Requeuing, ServerCall } from "../collections/Kind.ts"
@@ -160,6 +162,12 @@ export class MemberCall implements ServerCall {
   requireWrite(names: ReadonlyArray<string>) {
     const needs = Array.from(new Set(names), (name) => ({ kind: "collection", name, isWrite: true }) as const)
     return needs.length === 0 ? Effect.void : requireFor(this.member, needs)
+  }
+
+  get permit() {
+    const { name, store } = this.member
+    if (store?.key !== Store.key) return Effect.undefined
+    return Effect.map(currentCaller, (caller) => permitOf(caller, name))
   }
 
   get offersQueue() {

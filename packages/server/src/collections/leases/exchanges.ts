@@ -207,6 +207,8 @@ const responseOf = <A>(
   )
 }
 
+type Check = NonNullable<Exchange<unknown>["authorize"]>
+
 const isRequeue = ({ end }: Request<unknown>["ends"][number]) => end._tag === "Cancelled" || end._tag === "Interrupted"
 
 /** A second try without the take would fail in the same way. */
@@ -241,6 +243,13 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
     const exchanged = exchange({ ...(p as Schema.Struct.Type<F>), ...request }, server)
     return Effect.flatMap(exchanged, (response) => responseOf(server, schemas, p.isPrefetch === true, response))
   }
+  /** Runs an exchange that takes. A wait has been authorized, so it needs `check` only for its permit. */
+  const take = (p: Request<B> & Schema.Struct.Type<F>, server: ServerCall, check: Check, isWait = false) =>
+    Effect.flatMap(server.permit, (permit) =>
+      permit === undefined
+        ? run(p, server, isWait ? {} : { authorize: check })
+        : run(p, server, { authorize: permit.after(check), isStillAuthorized: permit.isCurrent })
+    )
   const common = { payload, success: Response }
   return {
     /** Waits for an item, unless it has ends. The caller's locks fence it. */
@@ -248,8 +257,7 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
       ...common,
       ...leasing,
       mode: "wait",
-      run: (p, server) =>
-        run(p, server, p.ends.length === 0 && !p.isPrefetch ? {} : { authorize: server.requireWrite([server.name]) })
+      run: (p, server) => take(p, server, server.requireWrite([server.name]), p.ends.length === 0 && !p.isPrefetch)
     },
     /**
      * Never waits, and ends its leases even if its take is refused. Requeuing needs no permission. The mode is `read`
@@ -265,7 +273,7 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
         const onlyEnd = () => run(p, server, { want: 0, authorize: p.ends.every(isRequeue) ? undefined : authorize })
         const wouldWait = p.ends.length === 0 && p.keep === undefined && !p.isPrefetch
         if (p.want === 0 || wouldWait || server.isOverloaded()) return onlyEnd()
-        return Effect.catchIf(server.asNewWork(run(p, server, { authorize })), Predicate.not(isStoreDown), onlyEnd)
+        return Effect.catchIf(server.asNewWork(take(p, server, authorize)), Predicate.not(isStoreDown), onlyEnd)
       }
     },
     /**
