@@ -31,6 +31,11 @@ export interface RangeRead {
   readonly entries: ReadonlyArray<Entry>
   /** Set if the range was not read at all, so that no version is known at which it had these entries. */
   readonly isAssumed?: true
+  /**
+   * Set if the range was skipped (`KnownRange.ts`), so that `entries` is empty. Returns whether the entries of a later
+   * version still agree with what the transaction knows.
+   */
+  readonly isUnchanged?: (now: ReadonlyArray<Entry>) => boolean
 }
 
 /** A range that this transaction deletes, and the value of `Journal.changeCount` when it did. */
@@ -595,7 +600,12 @@ export class Journal {
    */
   rangeChecks(version: Version): Array<RangeCheck> {
     if (this.ranges === undefined) return []
-    return this.ranges.map(({ start, end, entries }) => ({ start, end, version, entries: entries.map(keyAndVersion) }))
+    return this.ranges.map(({ start, end, entries, isUnchanged }) => ({
+      start,
+      end,
+      version,
+      entries: isUnchanged === undefined ? entries.map(keyAndVersion) : undefined
+    }))
   }
 }
 

@@ -19,7 +19,8 @@ export const isSameCell = (now: Cell | undefined, read: Cell | undefined): boole
 
 /** Whether a range still has the entries that were read, in either order. */
 export const isSame = (now: ReadonlyArray<Entry>, read: RangeRead): boolean => {
-  const { entries } = read
+  const { entries, isUnchanged } = read
+  if (isUnchanged !== undefined) return isUnchanged(now)
   if (now.length !== entries.length) return false
   const last = entries.length - 1
   const reverse = last > 0 && entries[0]!.key > entries[last]!.key

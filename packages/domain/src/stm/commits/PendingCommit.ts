@@ -266,13 +266,13 @@ export const checksOf = (
  */
 const rangeCheckOf = (
   { base, isChained, lineage }: PendingCommit,
-  { end, entries, isAssumed, start }: RangeRead,
+  { end, entries, isAssumed, isUnchanged, start }: RangeRead,
   batchIndex: number
 ): RangeCheck | undefined => {
   // The content of this range was assumed and never read, so it has no version. The check names a version that no store
   // has reached. That makes the store compare the entries, instead of looking at its recent commits.
   if (isAssumed) return { start, end, version: Number.MAX_SAFE_INTEGER, entries: entries.map(keyAndVersion) }
-  const stored = isChained ? undefined : entries.map(keyAndVersion)
+  const stored = isChained || isUnchanged !== undefined ? undefined : entries.map(keyAndVersion)
   if (lineage !== undefined && !lineage.isBroken) {
     return {
       start,
@@ -282,7 +282,7 @@ const rangeCheckOf = (
       entries: stored
     }
   }
-  return stored === undefined ? undefined : { start, end, version: base, entries: stored }
+  return isChained ? undefined : { start, end, version: base, entries: stored }
 }
 
 /**
