@@ -29,6 +29,7 @@ const privateClasses =
 const ownState =
   "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions codecs last " +
   "problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
+  "fieldNumbers lastFieldNumber " +
   "contentsByValue maskPrefixes noKeys noCells noEntries noStamps scripts lastSent quietUntilMillis atExit " +
   "rotations outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients lastKeyBuffer " +
   "splitCache indexCache keptFieldsCache decodedByAttempt nextNumber lastDenied"

@@ -9,9 +9,13 @@
  * Tuples and waiters are indexed by their number of fields, and by the fields in which templates have plain values. So
  * a match doesn't check tuples with other values. Removed tuples are marked and dropped many at a time, because V8's
  * Map becomes very slow if a hot key is deleted and set again.
+ *
+ * A pattern has no index. So a search that passes many tuples leaves a `Bookmark`, at which the next one begins.
  */
 import type { DeliveryHistory } from "@weft/domain/core/values/ValueMetadata"
-import { type Compiled, isIndexableAt, literalsOf, PredicateFailed } from "./Template.ts"
+import { setRecent } from "@weft/domain/core/setRecent"
+import { type Compiled, doesMatch, hasPattern, isIndexableAt, literalsOf, PredicateFailed } from "./Template.ts"
+import { keyOfTemplate, maxRememberedTemplates, minMismatches } from "./templateKeys.ts"
 
 /** A tuple in the space. */
 export interface Entry<T> {
@@ -68,6 +72,15 @@ interface ArityGroup<T> {
   removedCount: number
 }
 
+/** How far the searches for one template have come. */
+interface Bookmark<T> {
+  /** Tuples with earlier stamps don't match, except perhaps those in `returned`. */
+  from: number
+  readonly arity: number
+  /** The tuples that were put back before `from`, and have not been tested since. */
+  readonly returned: Bucket<Entry<T>>
+}
+
 const noHistory: DeliveryHistory = { deliveries: 0, crashes: 0, interruptions: 0, error: undefined }
 
 /** Removed items are dropped when there are at least this many, and they outnumber the items that are not removed. */
@@ -99,6 +112,7 @@ class StoredEntry<T> implements Entry<T> {
 
 export class SpaceTable<T extends ReadonlyArray<unknown>> {
   private readonly groups = new Map<number, ArityGroup<T>>()
+  private readonly bookmarks = new Map<string, Bookmark<T>>()
   private lastStamp = 0
   private canExpire = false
   /** No tuple expires before this time. */
@@ -126,7 +140,14 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
 
   /** Puts a tuple back with its old age. If a taker waits for it, that taker gets it immediately. */
   requeue({ expiresAtMillis, history, stamp, tuple }: Entry<T>): void {
-    this.deliverOrKeep(new StoredEntry(tuple, stamp, history, expiresAtMillis))
+    const entry = new StoredEntry(tuple, stamp, history, expiresAtMillis)
+    for (const [key, { arity, from, returned }] of this.bookmarks) {
+      if (arity !== tuple.length || stamp >= from) continue
+      addToBucket(returned, entry)
+      // Otherwise a template that is no longer used would keep ever more removed tuples in memory.
+      if (returned.items.length > 2 * this.size + minRemovedToDrop) this.bookmarks.delete(key)
+    }
+    this.deliverOrKeep(entry)
   }
 
   /** Returns the oldest match. Throws `PredicateFailed`. */
@@ -136,17 +157,39 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
     const bucket = this.tupleIndex(group, template.mask).buckets.get(template.literals)
     if (bucket === undefined) return undefined
     dropRemovedFromFront(bucket)
+    const key = this.bookmarks.size > 0 && hasPattern(template) ? keyOfTemplate(template) : undefined
+    const bookmark = key === undefined ? undefined : this.bookmarks.get(key)
+    const returned = bookmark && this.findReturned(group, bookmark, template, nowMillis)
+    if (returned !== undefined) return returned
     const { items } = bucket
-    for (let i = bucket.head; i < items.length; i++) {
+    const first = bookmark === undefined ? bucket.head : indexOfStamp(bucket, bookmark.from)
+    let i = first
+    for (; i < items.length; i++) {
       const entry = items[i]!
-      if (entry.isRemoved || this.isExpired(group, entry, nowMillis)) continue
-      if (template.matchesRest(entry.tuple)) return entry
+      if (!entry.isRemoved && !this.isExpired(group, entry, nowMillis) && template.matchesRest(entry.tuple)) break
     }
+    if (bookmark !== undefined || (i - first >= minMismatches && hasPattern(template))) {
+      const moved = bookmark ?? { from: 0, arity: template.arity, returned: { items: [], head: 0 } }
+      moved.from = items[i]?.stamp ?? this.lastStamp + 1
+      setRecent(this.bookmarks, key ?? keyOfTemplate(template), moved, maxRememberedTemplates)
+    }
+    return items[i]
+  }
+
+  /** Returns the oldest match among the tuples that were put back behind a bookmark, and drops those before it. */
+  private findReturned(group: ArityGroup<T>, { returned }: Bookmark<T>, template: Compiled, nowMillis: number) {
+    for (; returned.head < returned.items.length; returned.head++) {
+      const entry = returned.items[returned.head]!
+      if (!entry.isRemoved && !this.isExpired(group, entry, nowMillis) && doesMatch(template, entry.tuple)) return entry
+    }
+    returned.items = []
+    returned.head = 0
     return undefined
   }
 
   /** Returns at most `limit` matches, oldest first. Throws `PredicateFailed`. */
   findAll(template: Compiled, nowMillis: number, limit: number = Infinity): ReadonlyArray<Entry<T>> {
+    if (limit === 1) return [this.find(template, nowMillis)].filter((entry) => entry !== undefined)
     const found: Array<Entry<T>> = []
     const group = this.groups.get(template.arity)
     const bucket =
@@ -322,18 +365,35 @@ const addByAge = <I extends { readonly stamp: number; isRemoved: boolean }>(
   item: I
 ): void => {
   const bucket = index.buckets.get(literals)
-  if (bucket === undefined) {
-    index.buckets.set(literals, { items: [item], head: 0 })
-    return
-  }
+  if (bucket === undefined) index.buckets.set(literals, { items: [item], head: 0 })
+  else addToBucket(bucket, item)
+}
+
+const addToBucket = <I extends { readonly stamp: number; isRemoved: boolean }>(bucket: Bucket<I>, item: I): void => {
   const { items } = bucket
   dropRemovedFromFront(bucket)
   // Drop removed items from the end too. Otherwise they would stay until all removed items are dropped.
   while (items.length > bucket.head && items[items.length - 1]!.isRemoved) items.pop()
-  let position = items.length
-  while (position > bucket.head && items[position - 1]!.stamp > item.stamp) position--
-  if (position === items.length) items.push(item)
+  if (items.length === bucket.head || items[items.length - 1]!.stamp < item.stamp) return void items.push(item)
+  const position = indexOfStamp(bucket, item.stamp)
+  // A tuple that is put back usually finds its removed entry there.
+  if (items[position]!.isRemoved) items[position] = item
+  else if (position === bucket.head && position > 0) items[--bucket.head] = item
   else items.splice(position, 0, item)
+}
+
+/** Returns the index of the first item whose stamp is at least `stamp`. */
+const indexOfStamp = (
+  { head, items }: Bucket<{ readonly stamp: number; isRemoved: boolean }>,
+  stamp: number
+): number => {
+  let [low, high] = [head, items.length]
+  while (low < high) {
+    const middle = (low + high) >>> 1
+    if (items[middle]!.stamp < stamp) low = middle + 1
+    else high = middle
+  }
+  return low
 }
 
 /** Drops removed items from the front of a bucket. */

@@ -171,6 +171,9 @@ export const compile = (template: ReadonlyArray<unknown>, predicates: Predicates
 
 const alwaysTrue = (): boolean => true
 
+/** Whether a template has fields that no index covers. */
+export const hasPattern = ({ matchesRest }: Compiled): boolean => matchesRest !== alwaysTrue
+
 /**
  * Returns a string that only equal templates have, or `undefined` if a template has other items than values and `any`.
  */
