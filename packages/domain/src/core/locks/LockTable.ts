@@ -78,7 +78,8 @@ export class LockTable {
     const request = this.appendRequest(nodes, options.owner, options.holding ?? noRequests)
     if (this.grantOrWait(request)) return request
     request.granted = options.granted
-    if (request.holding.length > 0) {
+    // A cycle would lead back to this request through one that waits for a lock of its caller.
+    if (request.holding.some(mayBeAwaited)) {
       const cycle = this.cycleThrough(request)
       if (cycle !== undefined) {
         this.release(request)
@@ -151,6 +152,11 @@ export class LockTable {
     if (cycle === undefined) return undefined
     this.cancelUpgrade(request)
     return { cycle }
+  }
+
+  /** Whether `upgrade` would have to wait. */
+  isUpgradeBlocked(request: Request, target: ReadonlyArray<NodeMode>): boolean {
+    return this.upgradeBlockers(request, Rules.strengthened(request.nodes, target), "latest").length > 0
   }
 
   /** Cancels a waiting upgrade. The request holds what it held before. */
@@ -284,9 +290,7 @@ export class LockTable {
   private grantOrWait(request: Request): boolean {
     let latest: Ticket | undefined
     for (let ticket = request.first; ticket !== undefined; ticket = ticket.next) {
-      // Skips a node without conflicting tickets. The counts include this request's own ticket, and SIX and X conflict
-      // with themselves. So for these modes, a count of 1 means no other ticket.
-      if (countConflicting(ticket.entry, ticket.mode) === (ticket.mode >= Rules.SIX ? 1 : 0)) continue
+      if (!hasConflict(ticket)) continue
       for (const mode of Rules.conflictingModes[ticket.mode]!) {
         const found = latestBefore(ticket.entry, mode, request.stamp)
         if (found !== undefined && (latest === undefined || found.request.stamp > latest.request.stamp)) latest = found
@@ -306,7 +310,7 @@ export class LockTable {
   private grantOrWaitForUpgrade(request: Request): boolean {
     const { changed, reservation } = request.upgrade!
     let latest: Ticket | undefined
-    for (const ticket of this.upgradeBlockers(request, changed)) {
+    for (const ticket of this.upgradeBlockers(request, changed, "latest")) {
       if (latest === undefined || ticket.request.stamp > latest.request.stamp) latest = ticket
     }
     if (latest !== undefined) {
@@ -335,7 +339,12 @@ export class LockTable {
     return true
   }
 
-  private upgradeBlockers(request: Request, changed: ReadonlyArray<NodeMode>): ReadonlyArray<Ticket> {
+  /** Returns all tickets that block an upgrade, or the latest of each node and mode. */
+  private upgradeBlockers(
+    request: Request,
+    changed: ReadonlyArray<NodeMode>,
+    which: "all" | "latest"
+  ): ReadonlyArray<Ticket> {
     const found: Array<Ticket> = []
     const reservation = request.upgrade?.reservation
     for (const { mode, node } of changed) {
@@ -349,7 +358,9 @@ export class LockTable {
             granted,
             modeOf: (at: string) => (at === node ? t.mode : undefined)
           }
-          if (Rules.blocksUpgrade(request.stamp, changed, otherRequest)) found.push(t)
+          if (!Rules.blocksUpgrade(request.stamp, changed, otherRequest)) continue
+          found.push(t)
+          if (which === "latest") break
         }
       }
     }
@@ -377,7 +388,7 @@ export class LockTable {
   private blockersOf(request: Request, listed: Map<NodeEntry, Array<number>>): ReadonlyArray<Request> {
     const upgrading = request.holding.find((h) => h.upgrade?.reservation === request)
     if (upgrading !== undefined)
-      return this.upgradeBlockers(upgrading, upgrading.upgrade!.changed).map((ticket) => ticket.request)
+      return this.upgradeBlockers(upgrading, upgrading.upgrade!.changed, "all").map((ticket) => ticket.request)
     const found: Array<Request> = []
     for (const { entry, mode } of request.tickets) {
       let listedBefore = listed.get(entry)
@@ -422,6 +433,12 @@ export class LockTable {
 }
 
 const noRequests: ReadonlyArray<Request> = []
+
+/** Whether another request has a ticket that conflicts with one of this request. */
+const mayBeAwaited = ({ tickets }: Request): boolean => tickets.some(hasConflict)
+
+/** The counts include the ticket itself, and SIX and X conflict with themselves. */
+const hasConflict = ({ entry, mode }: Ticket): boolean => countConflicting(entry, mode) > (mode >= Rules.SIX ? 1 : 0)
 
 const notifyGranted = (request: Request): void => {
   const granted = request.granted

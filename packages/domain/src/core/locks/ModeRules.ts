@@ -46,10 +46,16 @@ type Candidate = Pick<QueuedRequest<unknown>, "mode" | "weight" | "compatible">
 class Tally implements Holds {
   private readonly counts = new Map<string, number>()
   private readonly weights = new Map<string, number>()
-  total = 0
+  private readonly base: Holds | undefined
+  total: number
 
-  count = (mode: string): number => this.counts.get(mode) ?? 0
-  weight = (mode: string): number => this.weights.get(mode) ?? 0
+  constructor(base?: Holds) {
+    this.base = base
+    this.total = base?.total ?? 0
+  }
+
+  count = (mode: string): number => this.counts.get(mode) ?? this.base?.count(mode) ?? 0
+  weight = (mode: string): number => this.weights.get(mode) ?? this.base?.weight(mode) ?? 0
 
   add(mode: string, weight: number): void {
     this.counts.set(mode, this.count(mode) + 1)
@@ -58,9 +64,9 @@ class Tally implements Holds {
   }
 }
 
-/** Counts what some requests hold. */
-export const tally = (holders: Iterable<{ readonly mode: string; readonly weight: number }>): Holds => {
-  const holds = new Tally()
+/** Counts what some requests hold, in addition to `base`. */
+export const tally = (holders: Iterable<{ readonly mode: string; readonly weight: number }>, base?: Holds): Holds => {
+  const holds = new Tally(base)
   for (const { mode, weight } of holders) holds.add(mode, weight)
   return holds
 }
@@ -69,17 +75,13 @@ export const tally = (holders: Iterable<{ readonly mode: string; readonly weight
  * Returns how many of the `next` requests can be granted one after the other. If the compatibility function of a
  * request throws, the count stops there. The error then reaches only that request, when it tries its own grant.
  */
-export const countGrantable = (
-  holders: ReadonlyArray<Omit<Candidate, "compatible">>,
-  next: ReadonlyArray<Candidate>
-): number => {
-  const holds = new Tally()
-  for (const { mode, weight } of holders) holds.add(mode, weight)
+export const countGrantable = (held: Holds, next: ReadonlyArray<Candidate>): number => {
+  const holds = new Tally(held)
   for (const request of next) {
     if (!isCompatible(request, holds)) break
     holds.add(request.mode, request.weight)
   }
-  return holds.total - holders.length
+  return holds.total - held.total
 }
 
 /**

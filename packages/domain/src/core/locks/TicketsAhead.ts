@@ -56,6 +56,12 @@ const ticketsToRead = ({ permits, weight }: Demand): number => 2 * Math.ceil(per
  */
 export const firstLimit = (own: Demand): number => Math.min(ticketsToRead(own), maxFirstTickets)
 
+/** Whether a first read can't decide a request behind this many like it. */
+export const outgrowsFirstRead = (own: Demand, ahead: number): boolean =>
+  ahead >= firstLimit(own) && !provesWaiting(firstLimit(own) * own.weight, own)
+
+const provesWaiting = (weight: number, own: Demand): boolean => weight >= 1.5 * own.permits
+
 /**
  * A waiter that could not read all tickets ahead of it reads again when only this fraction of the known weight is left.
  * That is still more than its permits (`nextLimit`). So it reads again while it must wait anyway, and the read does not
@@ -107,7 +113,7 @@ export class TicketsAhead {
    */
   get nextLimit(): number | undefined {
     const { lowWatermark, own, tickets, weight } = this
-    if (lowWatermark === undefined || weight >= 1.5 * own.permits) return undefined
+    if (lowWatermark === undefined || provesWaiting(weight, own)) return undefined
     return Math.min(ticketsToRead({ permits: own.permits, weight: weight / tickets.size }), maxGrowth * tickets.size)
   }
 

@@ -177,16 +177,12 @@ class LocalTree<P> implements Tree<P> {
     )
   }
 
-  upgrade(
-    request: Request,
-    claims: Claims<P>,
-    holding: ReadonlyArray<Request>,
-    context: SchemaContext
-  ): Effect.Effect<void, LockError | StoreError> {
+  upgrade(request: Request, claims: Claims<P>, caller: Caller): Effect.Effect<void, LockError | StoreError> {
     return Effect.uninterruptibleMask((restore): Effect.Effect<void, LockError | StoreError> => {
       if (request.state !== "granted") return Effect.fail(lockErrors.notHeld(this.label))
-      const target = this.nodes(claims, context)
+      const target = this.nodes(claims, caller.context)
       if (StoreError.is(target)) return Effect.fail(target)
+      const holding = this.table.isUpgradeBlocked(request, target) ? heldBy(caller) : noRequests
       const others = holding.filter((held) => held !== request)
       const conflict = this.table.ownConflict(others, target)
       if (conflict !== undefined) return Effect.fail(lockErrors.alreadyHeld(this.label, conflict.nodes))
@@ -297,8 +293,7 @@ class LocalLock<P> implements Lock<P> {
             Effect.suspend((): Effect.Effect<A, E | LockError, R2> =>
               request.state === "ended" ? Effect.fail(lockErrors.notHeld(tree.label)) : runAsHolder(request, self)
             ),
-          upgrade: (more) =>
-            mutex.withPermit(Effect.withFiber((fiber) => tree.upgrade(request, more, heldBy(fiber), fiber.context))),
+          upgrade: (more) => mutex.withPermit(Effect.withFiber((fiber) => tree.upgrade(request, more, fiber))),
           downgrade: (less) => mutex.withPermit(tree.downgrade(request, less))
         }
       }

@@ -18,7 +18,7 @@ import * as Scope from "effect/Scope"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { endRegion, inherited, type Region, setInherited, withRegion } from "../interop/asyncContext.ts"
+import { endRegion, inherited, outerOf, type Region, setInherited, withRegion } from "../interop/asyncContext.ts"
 import { type Fence, Fences, fencesIn } from "./LockFences.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
@@ -27,14 +27,20 @@ type AnyFiber = Fiber.Fiber<unknown, unknown>
 export interface AmbientFence extends Region {
   readonly kind: "lock"
   readonly fence: Fence
-  /** Orders all ambient fences by their age. */
-  readonly number: number
+  /** Orders all ambient fences by the time at which they began to apply. */
+  number: number
+}
+
+/** A lock that a scope holds, and the fiber that took it. */
+interface ScopedFence {
+  readonly ambient: AmbientFence
+  readonly taker: AnyFiber
 }
 
 const state = /* @__PURE__ */ sharedByCopies("ambientFences", () => ({
   lastNumber: 0,
-  /** The locks that each scope holds, with the fiber that took them. */
-  byScope: new WeakMap<Scope.Scope, Map<AmbientFence, AnyFiber>>(),
+  /** The locks that each scope holds, the oldest first. */
+  byScope: new WeakMap<Scope.Scope, Array<ScopedFence>>(),
   /** The number of these locks. While there is none, no transaction looks for its scope. */
   scopedCount: 0
 }))
@@ -76,24 +82,44 @@ export const fenceUntilClosed = (ambient: AmbientFence): Effect.Effect<void, nev
     Effect.yieldNow,
     Effect.withFiber((fiber) => {
       const scope = Context.getUnsafe(fiber.context, Scope.Scope)
-      const locks = state.byScope.get(scope) ?? new Map()
-      state.byScope.set(scope, locks.set(ambient, fiber))
+      const locks = state.byScope.get(scope) ?? []
+      state.byScope.set(scope, locks)
+      ambient.number = ++state.lastNumber
+      locks.push({ ambient, taker: fiber })
       state.scopedCount++
       setInherited(withRegion(ambient))
       const end = () => {
         endRegion(ambient)
-        locks.delete(ambient)
+        while (locks.at(-1)?.ambient.isOver === true) locks.pop()
         state.scopedCount--
       }
       return Scope.addFinalizer(scope, Effect.sync(end))
     })
   )
 
-const ofScope = (fiber: AnyFiber): ReadonlyArray<AmbientFence> => {
+/** Yields the inherited locks that are not over, the newest first. */
+function* inheritedLocks(): Generator<AmbientFence> {
+  // The cast is right, because only locks are linked.
+  for (let at = inherited().find(isLock); at !== undefined; at = outerOf(at) as AmbientFence | undefined)
+    if (!at.isOver) yield at
+}
+
+/**
+ * Yields the ambient fences that apply to a fiber, some of them twice. It stops at the first one that is ignored, so the
+ * request for a lock costs the same however many its caller holds.
+ */
+function* applyingTo(fiber: AnyFiber): Generator<Fence> {
+  const lastIgnored = fiber.getRef(LastIgnored)
   const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
-  const locks = scope && state.byScope.get(scope)
-  if (locks === undefined) return []
-  return [...locks].flatMap(([ambient, taker]) => (taker === fiber || taker.pollUnsafe() ? [ambient] : []))
+  const scoped = (scope && state.byScope.get(scope)) ?? []
+  for (const { fence, number } of inheritedLocks()) {
+    if (number <= lastIgnored) break
+    yield fence
+  }
+  for (let i = scoped.length - 1; i >= 0 && scoped[i]!.ambient.number > lastIgnored; i--) {
+    const { ambient, taker } = scoped[i]!
+    if (!ambient.isOver && (taker === fiber || taker.pollUnsafe())) yield ambient.fence
+  }
 }
 
 const isHeld = (fence: Fence): boolean => !fence.isReleased() && !fence.wasLost()
@@ -102,20 +128,18 @@ const isHeld = (fence: Fence): boolean => !fence.isReleased() && !fence.wasLost(
 export const ambientFencesOf = (fiber: AnyFiber): ReadonlyArray<Fence> => (mayHaveAny() ? findAmbient(fiber) : none)
 
 const findAmbient = (fiber: AnyFiber): ReadonlyArray<Fence> => {
-  const [explicit, lastIgnored] = [fencesIn(fiber.context), fiber.getRef(LastIgnored)]
-  const found = new Set<Fence>()
-  for (const { fence, isOver, number } of [...inherited().filter(isLock), ...ofScope(fiber)])
-    if (!isOver && number > lastIgnored && !explicit.includes(fence)) found.add(fence)
+  const explicit = fencesIn(fiber.context)
+  const found = [...new Set(applyingTo(fiber))].filter((fence) => !explicit.includes(fence)).reverse()
   const all = [...explicit, ...found]
   // A program that has lost a lock may take it again.
   const isReplaced = ({ location, subject }: Fence) =>
     all.some((other) => isHeld(other) && other.location === location && other.subject === subject)
-  return [...found].filter((fence) => isHeld(fence) || !isReplaced(fence))
+  return found.filter((fence) => isHeld(fence) || !isReplaced(fence))
 }
 
 /** Whether the running fiber is under any lock. Its transactions must then be its own, and take the general path. */
 export const isUnderLock = (fiber: AnyFiber): boolean =>
-  fencesIn(fiber.context).length > 0 || ambientFencesOf(fiber).length > 0
+  fencesIn(fiber.context).length > 0 || (mayHaveAny() && applyingTo(fiber).next().done !== true)
 
 /** Whether a fence still applies to the running fiber. Its work may have ended normally since a write began. */
 export const isStillUnder = (fiber: AnyFiber, fence: Fence): boolean =>
@@ -126,7 +150,7 @@ export const isStillUnder = (fiber: AnyFiber, fence: Fence): boolean =>
  * the next part. So the interruption of one part does not fence what the earlier ones have left running.
  */
 export const fenceNextPart = (fence: Fence): AmbientFence => {
-  for (const region of inherited()) if (isLock(region) && region.fence === fence) endRegion(region)
+  for (const region of inheritedLocks()) if (region.fence === fence) endRegion(region)
   const ambient = makeAmbient(fence)
   setInherited(withRegion(ambient))
   return ambient

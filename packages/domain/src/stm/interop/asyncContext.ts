@@ -16,6 +16,13 @@ export interface Region {
   readonly kind: "lock" | "sqlTransaction" | "promise"
   /** Set by `endRegion`. */
   isOver: boolean
+  /**
+   * Only for a lock: the lock that was inherited before it. A fiber may take thousands of locks, and each would copy the
+   * list. So the list has only the newest lock, and the others are linked to it.
+   */
+  outer?: Region | undefined
+  /** Only for a lock: how many more may be linked to it before `link` drops the locks that are over. */
+  linksLeft?: number | undefined
 }
 
 type Inherited = ReadonlyArray<Region>
@@ -52,7 +59,31 @@ export const setInherited = (list: Inherited): void => (state.storage ??= makeSt
 export const withRegion = (region: Region): Inherited => {
   const before = inherited()
   state.regionCount++
-  return before.length === 0 ? [region] : [...before.filter(({ isOver }) => !isOver), region]
+  if (before.length === 0) return [region]
+  const list: Array<Region> = []
+  for (const each of before) {
+    const open = each.isOver ? outerOf(each) : each
+    if (open?.kind === "lock" && region.kind === "lock") link(region, open)
+    else if (open !== undefined) list.push(open)
+  }
+  list.push(region)
+  return list
+}
+
+/** Returns the next lock that is not over, and unlinks those in between. */
+export const outerOf = (lock: Region): Region | undefined => {
+  while (lock.outer?.isOver === true) lock.outer = lock.outer.outer
+  return lock.outer
+}
+
+/** Locks may end in any order, and would stay in memory. So this walks through them whenever their number has doubled. */
+const link = (lock: Region, outer: Region): void => {
+  if (!outer.linksLeft) {
+    outer.linksLeft = 1
+    for (let at = outerOf(outer); at !== undefined; at = outerOf(at)) outer.linksLeft++
+  }
+  lock.outer = outer
+  lock.linksLeft = outer.linksLeft - 1
 }
 
 /** Ends a region that `withRegion` has added. */

@@ -7,7 +7,7 @@
 import type { Key } from "../../../src/core/keys/Key.ts"
 import { stampBytes } from "../../../src/core/keys/KeyCodec.ts"
 import * as Cells from "../../../src/core/locks/CoordinationCells.ts"
-import { countGrantable, permitModes } from "../../../src/core/locks/ModeRules.ts"
+import { countGrantable, permitModes, tally } from "../../../src/core/locks/ModeRules.ts"
 import type { Demand, TicketsAhead } from "../../../src/core/locks/TicketsAhead.ts"
 import { existsKey } from "../../../src/core/sessions/SessionCells.ts"
 import * as modeOps from "../../../src/data/coordination/internal/modeOps.ts"
@@ -46,7 +46,7 @@ const grantInOrder = (queue: ReadonlyArray<Request>, holders: number): number =>
     weight,
     compatible: permitModes(permits)["permit"]!
   }))
-  return holders + countGrantable(all.slice(0, holders), all.slice(holders))
+  return holders + countGrantable(tally(all.slice(0, holders)), all.slice(holders))
 }
 
 const initial = (demands: ReadonlyArray<Demand>): State => {

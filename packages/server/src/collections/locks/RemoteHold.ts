@@ -15,9 +15,10 @@ import { timeoutsOf } from "@weft/domain/core/sessions/Timeouts"
 import {
   checkDeclaration,
   Guard,
-  heldLocksOf,
+  heldLocksWith,
   holdInScope,
   lockLost,
+  maxListedLocks,
   onlyInStep,
   ownerOf,
   type RequestDeadline,
@@ -118,11 +119,29 @@ export const afterReleases = <A, E>(
     return outsideRemoteLocks(pending?.size ? Effect.andThen(Fiber.awaitAll([...pending]), call) : call)
   })
 
-/** Returns the stamps of the caller's locks in a queue. */
-export const heldStampsOf = (fiber: Fiber.Fiber<unknown, unknown>, session: ClientSession, { label }: Queue) =>
-  heldLocksOf(fiber).flatMap((held) =>
-    RemoteHold.is(held) && held.session === session && held.label === label && held.isHeld() ? [held.name.stamp] : []
-  )
+type Caller = Parameters<typeof heldLocksWith>[0]
+
+/** Returns the stamps of the caller's locks in a queue, or of the first `max` of them. */
+export const heldStampsOf = (caller: Caller, session: ClientSession, { label }: Queue, max = Infinity) => {
+  const isInQueue = (held: object): held is RemoteHold =>
+    RemoteHold.is(held) && held.session === session && held.label === label && held.isHeld()
+  return heldLocksWith(caller, () => [label], isInQueue, max).map(({ name }) => name.stamp)
+}
+
+/**
+ * Adds the caller's locks to a request. Only a request that waits needs them, for the search for deadlocks. So if they
+ * are many, this first asks for the lock without them, in case it is free.
+ */
+const listingHeldLocks =
+  <A>(ask: SendRequest<A>, stampsOf: (max?: number) => LockRequest["holding"]): SendRequest<A> =>
+  (request) => {
+    if (request.ifFree) return ask(request)
+    const holding = stampsOf(maxListedLocks + 1)
+    if (holding.length <= maxListedLocks) return ask({ ...request, holding })
+    return Effect.flatMap(ask({ ...request, ifFree: true }), (found) =>
+      Option.isSome(found) ? Effect.succeed(found) : ask({ ...request, holding: stampsOf() })
+    )
+  }
 
 /** Turns `SessionLost` into the error for a lost lock. */
 export const asLockLost = <A, E, R>({ label, nodes }: Queue, self: Effect.Effect<A, E | SessionLost, R>) =>
@@ -167,19 +186,15 @@ export const request = <A>(
     const remote = yield* connection
     const session = yield* remote.session(queue.store)
     const requester = { remote, session, id: session.requests.next() }
-    const fields: LockRequest = yield* Effect.withFiber((fiber) =>
-      Effect.succeed({
-        id: requester.id,
-        holding: heldStampsOf(fiber, session, queue),
-        owner: options.owner ?? ownerOf(session, fiber),
-        ifFree
-      })
-    )
+    const fiber = yield* Effect.fiber
+    const caller = { id: fiber.id, context: fiber.context }
+    const fields = { id: requester.id, holding: [], owner: options.owner ?? ownerOf(session, fiber), ifFree }
+    const send = listingHeldLocks(ask, (max) => heldStampsOf(caller, session, queue, max))
     const asked = ifFree
-      ? afterReleases(connection, ask(fields))
+      ? afterReleases(connection, send(fields))
       : deadline === undefined
-        ? beginWait(connection, ask(fields))
-        : askWithDeadline(connection, ask, fields, deadline)
+        ? beginWait(connection, send(fields))
+        : askWithDeadline(connection, send, fields, deadline)
     const calls = session.run(outsideRemoteLocks(asked))
     const attempt = Effect.onError(restore(deadline?.limitCalls(calls, session.connection.grace) ?? calls), () =>
       session.withinGrace(endRequest(queue, requester))
@@ -232,6 +247,11 @@ export class RemoteHold<G extends Grant = Grant> extends Guard<never> implements
       this.released = true
       return release(this.queue, this.requester)
     })
+  }
+
+  /** See `heldLocks.ts`. */
+  tags(): ReadonlyArray<string> {
+    return [this.label]
   }
 
   protected override get heldNodes() {

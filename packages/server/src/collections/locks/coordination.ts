@@ -32,6 +32,9 @@ import { type Answer, answer } from "./modeAnswers.ts"
 import { acquire, afterReleases, anyLock, type SendRequest, type Queue, release, request } from "./RemoteHold.ts"
 import { beginWait, stepsOfStream } from "../../client/outageRetries.ts"
 
+/** A request carries only its latest answers. If it waits, it gets a question after each release. */
+const maxAnswers = 16
+
 /** How the tools of one member call the server. `queue` describes a tool to `RemoteHold.ts`. */
 interface Calls extends Pick<Stub<CoordinationTable>, "connection" | "send"> {
   readonly queue: (kind: Queue["kind"], label: string) => Queue
@@ -62,7 +65,7 @@ const modeLock = <M extends string>(
             send("lockMode", { name, modes, mode, weight, answers, ...fields }),
             Result.match({
               onSuccess: Effect.succeed,
-              onFailure: (question) => askWith([...answers, answer(functions, question)])(fields)
+              onFailure: (question) => askWith([...answers.slice(1 - maxAnswers), answer(functions, question)])(fields)
             })
           )
       // The first request already has the answer for a lock that nobody holds. The request waits for this client's

@@ -34,7 +34,9 @@ interface LockChange extends Claims<Key> {
 
 export interface TreeHandlers {
   readonly acquire: (request: Claims<Key> & LockRequest) => RequestEffect<Option<Grant>>
-  readonly upgrade: (change: LockChange & Pick<LockRequest, "holding">) => RequestEffect<number>
+  readonly upgrade: (
+    change: LockChange & Pick<LockRequest, "holding"> & { readonly ifFree?: boolean | undefined }
+  ) => RequestEffect<number>
   readonly downgrade: (change: LockChange & { readonly abandoned?: CallId | undefined }) => RequestEffect<void>
   readonly status: HandlerEffect<ReadonlyArray<Omit<LockStatus, "path"> & { readonly path: Key }>>
 }

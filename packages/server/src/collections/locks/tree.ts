@@ -17,6 +17,7 @@ import {
   lockDescriptionOf,
   LockError,
   mapClaims,
+  maxListedLocks,
   requestOptionNames,
   type Restore,
   type SchemaContext,
@@ -63,9 +64,11 @@ const Status = Schema.Struct({
 const treeTable = (d: TreeDescription) => {
   const by = handlersIn((locks) => locks.tree(d))
   const downgrade = { ...changeFields, abandoned: omittable(RequestId) }
+  // With `ifFree`, the result is -1 instead of a token if the upgrade would have to wait.
+  const upgrade = { ...changeFields, holding: requestFields.holding, ifFree: omittable(Schema.Boolean) }
   return {
     acquire: rpc("wait", { ...pathFields, ...requestFields }, Schema.Option(Grant), by("acquire"), requesting),
-    upgrade: rpc("wait", { ...changeFields, holding: requestFields.holding }, Schema.Int, by("upgrade"), requesting),
+    upgrade: rpc("wait", upgrade, Schema.Int, by("upgrade"), requesting),
     downgrade: rpc("read", downgrade, Schema.Void, by("downgrade"), { ...keepAlive, error: LockError }),
     release: releaseCall(),
     status: rpc("read", {}, Schema.Array(Status), (_, { locks }) => locks.tree(d).status, withOwnPermissions)
@@ -99,24 +102,38 @@ class LockChanges {
     this.send = send
   }
 
+  /** Only an upgrade that waits must list the locks of its caller. So if they are many, it first tries without them. */
   upgrade(more: WirePaths): Effect.Effect<void, Failure, Remote> {
-    const { name, queue, requester, session } = this.held
-    return this.exclusively((fiber, restore) => {
-      const id = session.requests.next()
-      const sent = beginWait(
-        queue.connection,
-        this.send("upgrade", { ...more, stamp: name.stamp, id, holding: heldStampsOf(fiber, session, queue) })
-      )
-      const asked = session.run(outsideRemoteLocks(pinnedTo(requester.remote, sent)))
-      return Effect.map(
-        Effect.onError(restore(asked), () => session.withinGrace(this.downgradeTo(this.claims, id))),
-        (token) => {
-          session.requests.release(id)
-          this.token = token
-          this.claims = { read: [...this.claims.read, ...more.read], write: [...this.claims.write, ...more.write] }
-        }
-      )
+    const { queue, session } = this.held
+    return this.exclusively(({ context, id }, restore) => {
+      const stampsOf = (max?: number) => heldStampsOf({ context, id }, session, queue, max)
+      const waiting = Effect.suspend(() => Effect.asVoid(this.tryUpgrade(more, { holding: stampsOf() }, restore)))
+      if (stampsOf(maxListedLocks + 1).length <= maxListedLocks) return waiting
+      const ifFree = this.tryUpgrade(more, { holding: [], ifFree: true }, restore)
+      return Effect.flatMap(ifFree, (isDone) => (isDone ? Effect.void : waiting))
     })
+  }
+
+  private tryUpgrade(
+    more: WirePaths,
+    fields: { readonly holding: ReadonlyArray<string>; readonly ifFree?: true },
+    restore: Restore
+  ): Effect.Effect<boolean, Failure | SessionLost> {
+    const { name, queue, requester, session } = this.held
+    const id = session.requests.next()
+    const sent = beginWait(queue.connection, this.send("upgrade", { ...more, ...fields, stamp: name.stamp, id }))
+    const asked = session.run(outsideRemoteLocks(pinnedTo(requester.remote, sent)))
+    const abandon = () => this.downgradeTo(this.claims, id)
+    return Effect.flatMap(
+      Effect.onError(restore(asked), () => session.withinGrace(abandon())),
+      (token) => {
+        if (token < 0) return Effect.as(restore(Fiber.join(abandon())), false)
+        session.requests.release(id)
+        this.token = token
+        this.claims = { read: [...this.claims.read, ...more.read], write: [...this.claims.write, ...more.write] }
+        return Effect.succeed(true)
+      }
+    )
   }
 
   downgrade(less: WirePaths): Effect.Effect<void, Failure, Remote> {

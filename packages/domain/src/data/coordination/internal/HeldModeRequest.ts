@@ -10,9 +10,9 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { modesActionPrefix } from "../../../core/locks/CoordinationCells.ts"
 import { versionOf } from "../../../core/locks/LockCells.ts"
-import type { Demand } from "../../../core/locks/TicketsAhead.ts"
+import { type Demand, outgrowsFirstRead } from "../../../core/locks/TicketsAhead.ts"
 import { typeId } from "../../../core/typeId.ts"
-import { HeldRequest, type HeldRequestOptions } from "../../locks/internal/HeldRequest.ts"
+import { HeldRequest, type HeldRequestOptions, type ReadAhead } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import { withinQuota } from "../../locks/internal/WaiterQuota.ts"
 import type { LockError } from "../../locks/LockTree.ts"
@@ -21,6 +21,8 @@ import { assume } from "../../../stm/reads/guesses.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import { versioned } from "../../../stm/operations/withVersion.ts"
 import { amongLocalWaiters } from "../../locks/internal/localWaiters.ts"
+import { OnWait } from "../../../stm/waiting/OnWait.ts"
+import { FollowedPermits } from "./FollowedPermits.ts"
 import * as modeOps from "./modeOps.ts"
 
 type Failure = LockError | StoreError
@@ -41,6 +43,11 @@ export abstract class HeldModeRequest<Id> extends HeldRequest<Id> {
     this.nonce = held.nonce
   }
 
+  /** See `heldLocks.ts`. */
+  tags(): ReadonlyArray<string> {
+    return [this.queue.prefix]
+  }
+
   /** Waits until the request is granted. Waiters count towards `maxWaiters`. */
   abstract awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id>
 
@@ -50,6 +57,11 @@ export abstract class HeldModeRequest<Id> extends HeldRequest<Id> {
     // value instead of reading it, and the commit checks the assumption.
     if (!this.isLost) assume(tx, actionKey, { value: modeOps.actionValue(queue, nonce), version: versionOf(stamp) })
     modeOps.release(tx, actionKey)
+  }
+
+  /** Removes a request that still waits. */
+  get withdraw(): Effect.Effect<void, StoreError, Id> {
+    return Operation.make(this.store, `${this.label}.withdraw`, (tx) => this.deleteCells(tx))
   }
 
   /** Fails if this wait would never end. */
@@ -71,6 +83,8 @@ export abstract class HeldModeRequest<Id> extends HeldRequest<Id> {
  */
 export class HeldPermits<Id> extends HeldModeRequest<Id> {
   private readonly demand: Demand
+  /** Whether the requests of this process alone make the queue long. */
+  private isInCrowd = false
   /** Called after each read of the queue, with whether no other request is ahead. */
   private readonly onCheck: (isAlone: boolean) => void
 
@@ -82,17 +96,56 @@ export class HeldPermits<Id> extends HeldModeRequest<Id> {
 
   awaitGrant(maxWaiters: number): Effect.Effect<void, Failure, Id> {
     const { demand, engine, queue, stamp } = this
-    return amongLocalWaiters({ engine, queue: queue.prefix, stamp, demand }, (untilNear) =>
-      this.waitInQueue(queue.prefix, maxWaiters, (tx) => this.readAhead(tx), untilNear)
-    )
+    return amongLocalWaiters({ engine, queue: queue.prefix, stamp, demand }, (untilNear, count) => {
+      this.isInCrowd = outgrowsFirstRead(demand, count - 1)
+      return this.waitInQueue(queue.prefix, maxWaiters, (tx) => this.readAhead(tx), untilNear)
+    })
   }
 
   get isGranted(): Effect.Effect<boolean, Failure, Id> {
     return this.checkGrant((tx) => this.readAhead(tx))
   }
 
-  private readAhead(tx: TxView) {
-    const ahead = modeOps.ticketsAhead(tx, this.queue.prefix, this.actionKey, this.demand)
+  /** If the nearest tickets don't decide the grant, the semaphore has many holders, and `FollowedPermits` decides. */
+  protected override checkGrant(
+    readAll: ReadAhead,
+    mayWait = (): boolean => false
+  ): Effect.Effect<boolean, Failure, Id> {
+    const inLongQueue = () => this.checkInLongQueue(false, mayWait, () => super.checkGrant(readAll, mayWait))
+    return Effect.suspend(() => {
+      if (this.isInCrowd || FollowedPermits.has(this.engine, this.queue.prefix)) return inLongQueue()
+      let isLong = false
+      const readNearest = (tx: TxView) => {
+        const ahead = this.readAhead(tx, true)
+        isLong = ahead?.nextLimit !== undefined
+        return ahead
+      }
+      const checked = super.checkGrant(readNearest, () => !isLong && mayWait())
+      return Effect.flatMap(checked, (isGranted) => (isLong ? inLongQueue() : Effect.succeed(isGranted)))
+    })
+  }
+
+  private checkInLongQueue(
+    waits: boolean,
+    mayWait: () => boolean,
+    checkAlone: () => Effect.Effect<boolean, Failure, Id>
+  ): Effect.Effect<boolean, Failure, Id> {
+    const { engine, queue, session, stamp } = this
+    return Effect.flatMap(FollowedPermits.of(engine, queue.prefix).check(stamp, session, waits), (verdict) => {
+      if (verdict !== "waits") {
+        const isGranted = verdict !== "unknown" && !session.mayHaveExpired() && this.recordGrant(verdict)
+        return isGranted ? Effect.succeed(true) : checkAlone()
+      }
+      if (!mayWait()) return Effect.succeed(false)
+      return Effect.withFiber((fiber) => {
+        fiber.getRef(OnWait)?.()
+        return this.checkInLongQueue(true, mayWait, checkAlone)
+      })
+    })
+  }
+
+  private readAhead(tx: TxView, onlyNearest = false) {
+    const ahead = modeOps.ticketsAhead(tx, this.queue.prefix, this.actionKey, this.demand, onlyNearest)
     this.onCheck(ahead?.tickets.size === 0)
     return ahead
   }

@@ -17,7 +17,13 @@ import { definitionOf, type Modes } from "../../../core/locks/ModeRules.ts"
 import { lockName } from "../../../core/reports/Stats.ts"
 import { countedLock } from "../../locks/internal/countedLock.ts"
 import { despiteDeadHolders } from "../../locks/internal/despiteDeadHolders.ts"
-import { heldLocksOf, holdInScope, type Restore } from "../../locks/internal/heldLocks.ts"
+import {
+  type Caller,
+  heldLocksWith,
+  holdInScope,
+  maxListedLocks,
+  type Restore
+} from "../../locks/internal/heldLocks.ts"
 import { heldIfGranted } from "../../locks/internal/HeldRequest.ts"
 import * as lockErrors from "../../locks/internal/lockErrors.ts"
 import { withDeadline } from "../../locks/internal/RequestDeadline.ts"
@@ -48,6 +54,9 @@ import * as modeOps from "./modeOps.ts"
 type LockRequest = AcquireOptions & ModeOptions
 
 type Failure = Lock.LockError | StoreError
+
+/** `undefined` if the session has ended. */
+type Acquired<Id> = Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id>
 
 const statusOf = ({ granted, mode, owner, stamp, weight }: modeOps.StoredRequest): ModeStatus<string> => ({
   mode,
@@ -139,38 +148,58 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
 
   private acquire(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id>, Failure, Id> {
     const { queue, store, maxWaiters } = this
-    return this.request(mode, options, (requester, fields) =>
-      Effect.flatMap(
-        enqueue(store, `${queue.label}.request`, requester, this.enqueueStepOf(requester, fields), [
-          modeOps.frontOf(queue)
-        ]),
-        (queued): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> => {
-          if (queued === undefined) return Effect.succeed(undefined)
-          const held = this.toHeld(requester, queued.stamp, fields)
-          held.recordGrant(queued.version)
-          if (queued.isGranted) return Effect.succeed(held)
-          const deadlockCheck = fields.holding.length === 0 ? Effect.void : held.failIfNeverGranted()
-          const granted = retryEachTransaction(store, held.awaitGrant(maxWaiters))
-          return Effect.as(Effect.andThen(deadlockCheck, limitWait(requester, granted, options.deadline)), held)
-        }
-      )
-    )
+    return this.request(mode, options, (requester, fields, caller) => {
+      // Only a request that waits must list the requests of its caller, and a stored request can't be rewritten. So if
+      // they are many, it queues without them. If it turns out that it must wait, it queues again.
+      const queueWith = (holding: ReadonlyArray<Key>, isPartial: boolean): Acquired<Id> => {
+        const step = this.enqueueStepOf(requester, { ...fields, holding: isPartial ? [] : holding })
+        return Effect.flatMap(
+          enqueue(store, `${queue.label}.request`, requester, step, [modeOps.frontOf(queue)]),
+          (queued): Acquired<Id> => {
+            if (queued === undefined) return Effect.succeed(undefined)
+            const held = this.toHeld(requester, queued.stamp, fields)
+            held.recordGrant(queued.version)
+            if (queued.isGranted) return Effect.succeed(held)
+            const granted = retryEachTransaction(store, held.awaitGrant(maxWaiters))
+            const wait = Effect.as(limitWait(requester, granted, options.deadline), held)
+            if (holding.length === 0) return wait
+            return Effect.flatMap(held.isGranted, (isGranted): Acquired<Id> => {
+              if (isGranted) return Effect.succeed(held)
+              if (!isPartial) return Effect.andThen(held.failIfNeverGranted(), wait)
+              return Effect.flatMap(held.withdraw, () => {
+                requester.stamp = undefined
+                return queueWith(this.stampsOf(caller, requester.engine, Infinity), false)
+              })
+            })
+          }
+        )
+      }
+      if (requester.client !== undefined) return queueWith(requester.client.holding, false)
+      const holding = this.stampsOf(caller, requester.engine, maxListedLocks + 1)
+      return queueWith(holding, holding.length > maxListedLocks)
+    })
+  }
+
+  /** Returns the stamps of the requests for this lock that the caller holds, or of the first `max` of them. */
+  private stampsOf(caller: Caller, engine: Engine, max: number): ReadonlyArray<Key> {
+    const { prefix } = this.queue
+    const isInQueue = (held: object): held is HeldModeRequest<unknown> =>
+      HeldModeRequest.is(held) && held.engine === engine && held.queue.prefix === prefix
+    return heldLocksWith(caller, () => [prefix], isInQueue, max).map(({ stamp }) => stamp)
   }
 
   private acquireIfFree(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id> | undefined, Failure, Id> {
     const { queue, store } = this
-    let holders: ReadonlyArray<string> = []
+    let holders = (): ReadonlyArray<string> => []
     const requested = this.request(mode, options, (requester, fields) =>
       Effect.flatMap(
-        enqueue(store, `${queue.label}.requestIfFree`, requester, (tx) => {
-          const result = modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, fields)
-          if (result === "taken") holders = modeOps.list(tx, queue).map(({ sid }) => sid)
-          return result
-        }),
+        enqueue(store, `${queue.label}.requestIfFree`, requester, (tx) =>
+          modeOps.requestIfFree(tx, queue, requester.session, requester.nonce, fields, (found) => (holders = found))
+        ),
         (queued) => heldIfGranted(queued, (stamp) => this.toHeld(requester, stamp, fields))
       )
     )
-    return despiteDeadHolders(store, options, requested, () => holders)
+    return despiteDeadHolders(store, options, requested, () => holders())
   }
 
   /**
@@ -210,7 +239,11 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private request<A>(
     mode: M,
     options: LockRequest,
-    ask: (requester: Requester, fields: modeOps.RequestFields) => Effect.Effect<A | undefined, Failure, Id>
+    ask: (
+      requester: Requester,
+      fields: modeOps.RequestFields,
+      caller: Caller
+    ) => Effect.Effect<A | undefined, Failure, Id>
   ): Effect.Effect<A, Failure, Id> {
     const { queue, store } = this
     const { owner, weight = 1 } = options
@@ -221,16 +254,13 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
       queue.label,
       waitOptionsOf(options),
       (requester, fiber) => {
-        const holding =
-          requester.client?.holding ??
-          heldLocksOf(fiber).flatMap((held) =>
-            HeldModeRequest.is(held) && held.engine === requester.engine && held.queue.prefix === queue.prefix
-              ? [held.stamp]
-              : []
-          )
         const ownerName = owner ?? ownerOf(requester.session, fiber)
         const since = requester.engine.nowMillis(fiber.getRef(Clock.Clock))
-        return ask(requester, { mode, weight, owner: ownerName, since, holding })
+        return ask(
+          requester,
+          { mode, weight, owner: ownerName, since, holding: [] },
+          { id: fiber.id, context: fiber.context }
+        )
       },
       (tx, { nonce, session, stamp }) => {
         const actionPrefix = Cells.modesActionPrefix(session.id)

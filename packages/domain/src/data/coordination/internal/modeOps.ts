@@ -13,7 +13,14 @@ import { stampBytes } from "../../../core/keys/KeyCodec.ts"
 import * as KeyDecode from "../../../core/keys/KeyDecode.ts"
 import * as Cells from "../../../core/locks/CoordinationCells.ts"
 import { stampOf } from "../../../core/locks/LockCells.ts"
-import { countGrantable, type Modes, permitModes, tally, reasonNeverGranted } from "../../../core/locks/ModeRules.ts"
+import {
+  countGrantable,
+  type Holds,
+  type Modes,
+  permitModes,
+  tally,
+  reasonNeverGranted
+} from "../../../core/locks/ModeRules.ts"
 import { countGranted, type Demand, firstLimit, TicketsAhead } from "../../../core/locks/TicketsAhead.ts"
 import {
   type Remove,
@@ -30,6 +37,7 @@ import * as Sessions from "../../sessions/Sessions.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { oncePerAttempt } from "../../../stm/operations/oncePerAttempt.ts"
 import type { NamedStatus } from "../CoordinationTypes.ts"
+import { holdsOf, type Totals, totalsOf } from "./QueueTotals.ts"
 
 /** The maximum number of *followers* of a grant: waiting requests behind it that the same commit grants, too. */
 const maxFollowers = 256
@@ -51,23 +59,24 @@ export interface StoredRequest extends Cells.StoredModeRequest {
 /** Fields of a request that the caller chooses. */
 export type RequestFields = Pick<Cells.StoredModeRequest, "mode" | "weight" | "owner" | "since" | "holding">
 
+const storedRequestOf = (value: Value): Cells.StoredModeRequest => Cells.fromValue(value)
+
 const readRequest = (tx: TxView, queue: LockQueue, key: Key): Cells.StoredModeRequest | undefined => {
   const value = tx.get(key)
-  return value === undefined ? undefined : checkDefinition(queue, Cells.fromValue(value))
+  return value === undefined ? undefined : checkDefinition(queue, storedRequestOf(value))
 }
 
 /** Throws if other processes use this lock with another definition. */
-const checkDefinition = (queue: LockQueue, value: Cells.StoredModeRequest): Cells.StoredModeRequest => {
+const checkDefinition = <A extends { readonly definition: string }>(queue: LockQueue, value: A): A => {
   if (value.definition === queue.definition || queue.permits !== undefined) return value
   throw lockErrors.otherDefinition(queue.label, value.definition, queue.definition)
 }
 
-const readRequests = (tx: TxView, queue: LockQueue, before?: Key): ReadonlyArray<StoredRequest> => {
+const readRequests = (tx: TxView, queue: LockQueue): ReadonlyArray<StoredRequest> => {
   const { prefix } = queue
-  const end = before === undefined ? prefixEnd(prefix) : prefix + before
   const requests = tx
-    .range({ start: prefix, end })
-    .map(({ key, value }) => ({ ...checkDefinition(queue, Cells.fromValue(value)), stamp: stampOf(key) }))
+    .range({ start: prefix, end: prefixEnd(prefix) })
+    .map(({ key, value }) => ({ ...checkDefinition(queue, storedRequestOf(value)), stamp: stampOf(key) }))
   return queue.permits === undefined ? requests : withGrants(requests)
 }
 
@@ -80,7 +89,7 @@ const demandOf = ({ definition, weight }: Cells.StoredModeRequest): Demand => ({
  * `demandOf` for a stored value. It is cached, because all waiters of a process read the same values, and decoding them
  * would take most of their time.
  */
-const storedDemandOf = /* @__PURE__ */ memoize((value: Value): Demand => demandOf(Cells.fromValue(value)))
+export const storedDemandOf = /* @__PURE__ */ memoize((value: Value): Demand => demandOf(Cells.fromValue(value)))
 
 /** Marks the requests for a semaphore that hold their permits. */
 const withGrants = <R extends StoredRequest>(requests: ReadonlyArray<R>): ReadonlyArray<R> => {
@@ -108,13 +117,9 @@ export const frontOf = ({ prefix }: LockQueue): Range => ({ start: prefix, end: 
 /** The value of a request's cleanup action. */
 export const actionValue = ({ prefix }: LockQueue, nonce: string) => cleanupValue({ kind: "ticket", prefix, nonce })
 
-const isCompatible = (
-  { modes, label }: LockQueue,
-  { mode, weight }: RequestFields,
-  holders: ReadonlyArray<StoredRequest>
-): boolean => {
+const isCompatible = ({ modes, label }: LockQueue, { mode, weight }: RequestFields, holds: Holds): boolean => {
   try {
-    return modes[mode]!(tally(holders), weight)
+    return modes[mode]!(holds, weight)
   } catch (cause) {
     throw lockErrors.compatibilityThrew(label, mode, cause)
   }
@@ -155,16 +160,23 @@ export const requestPermits = (
 
 /**
  * Returns the earlier requests for a semaphore, or `undefined` if the cleanup action is gone. Costs one round trip, or
- * more if there are enough permits for many of these requests together.
+ * more if there are enough permits for many of these requests together. With `onlyNearest` it stops after the first,
+ * and the result then has a `nextLimit`.
  */
-export const ticketsAhead = (tx: TxView, queue: Key, actionKey: Key, own: Demand): TicketsAhead | undefined => {
+export const ticketsAhead = (
+  tx: TxView,
+  queue: Key,
+  actionKey: Key,
+  own: Demand,
+  onlyNearest = false
+): TicketsAhead | undefined => {
   const range = { start: queue, end: queue + stampOf(actionKey), limit: firstLimit(own), reverse: true }
   tx.prefetch([actionKey], [range])
   if (tx.get(actionKey) === undefined) return undefined
   const read = (limit: number): TicketsAhead => {
     const tickets = tx.range({ ...range, limit }).map(({ key, value }) => [key, storedDemandOf(value)] as const)
     const ahead = TicketsAhead.of(own, [tickets], limit)
-    return ahead.nextLimit === undefined ? ahead : read(ahead.nextLimit)
+    return onlyNearest || ahead.nextLimit === undefined ? ahead : read(ahead.nextLimit)
   }
   return read(range.limit)
 }
@@ -182,21 +194,44 @@ export const request = (
 ): Appended | undefined => {
   if (!Sessions.exists(tx, session)) return undefined
   const [first] = tx.range(frontOf(queue))
-  if (first !== undefined) checkDefinition(queue, Cells.fromValue(first.value))
-  const granted = first === undefined && isCompatible(queue, fields, [])
+  if (first !== undefined) checkDefinition(queue, storedRequestOf(first.value))
+  const granted = first === undefined && isCompatible(queue, fields, tally([]))
   return { index: append(tx, queue, session.id, nonce, fields, granted), isGranted: granted }
 }
 
-/** As `request`, but writes nothing unless the request is granted. Otherwise returns `taken`. */
+/** Returns the totals of the requests up to the key `end`, and perhaps of later ones. */
+const totalsBefore = (tx: TxView, queue: LockQueue, end: Key, first: Range): Totals => {
+  const totals = totalsOf(tx, { start: queue.prefix, end }, first)
+  for (const group of totals.groups) checkDefinition(queue, group)
+  return totals
+}
+
+/** Whether no request of the queue waits. A semaphore's do only if they take more than one of them has declared. */
+const areAllGranted = (tx: TxView, queue: LockQueue, { groups }: Totals): boolean => {
+  if (queue.permits === undefined) return groups.every(({ granted }) => granted)
+  const taken = holdsOf(groups).weight("permit")
+  if (taken > queue.permits) return false
+  const fitsAll = groups.every(({ definition }) => taken <= Cells.permitsOf(definition))
+  return fitsAll || readRequests(tx, queue).every(({ granted }) => granted)
+}
+
+/**
+ * As `request`, but writes nothing unless the request is granted. Otherwise returns `taken`, and passes the sessions of
+ * the other requests to `onTaken`.
+ */
 export const requestIfFree = (
   tx: TxView,
   queue: LockQueue,
   session: Sessions.Session,
   nonce: string,
-  fields: RequestFields
+  fields: RequestFields,
+  onTaken?: (sessions: Totals["sessions"]) => void
 ): Appended | "taken" | undefined => {
-  const all = readRequests(tx, queue)
-  if (!all.every(({ granted }) => granted) || !isCompatible(queue, fields, all)) return "taken"
+  const totals = totalsBefore(tx, queue, prefixEnd(queue.prefix), frontOf(queue))
+  if (!areAllGranted(tx, queue, totals) || !isCompatible(queue, fields, holdsOf(totals.groups))) {
+    onTaken?.(totals.sessions)
+    return "taken"
+  }
   if (!Sessions.exists(tx, session)) return undefined
   return { index: append(tx, queue, session.id, nonce, fields, true), isGranted: true }
 }
@@ -219,11 +254,13 @@ export const grant = (
   const own = readRequest(tx, queue, queue.prefix + stamp)
   if (own === undefined || tx.get(actionKey) === undefined) return "gone"
   if (own.granted) return "granted"
-  const [last] = tx.range({ start: queue.prefix, end: queue.prefix + stamp, limit: 1, reverse: true })
-  if (last !== undefined && !checkDefinition(queue, Cells.fromValue(last.value)).granted) return { behind: last.key }
-  const holders = readRequests(tx, queue, stamp)
-  if (!isCompatible(queue, own, holders)) return "wait"
-  if (withFollowers) grantFollowers(tx, queue, [...holders, { ...own, stamp }])
+  const nearest = { start: queue.prefix, end: queue.prefix + stamp, limit: 1, reverse: true }
+  const [last] = tx.range(nearest)
+  if (last !== undefined && !checkDefinition(queue, storedRequestOf(last.value)).granted) return { behind: last.key }
+  // Grants are in order, so the granted requests are exactly those before this one.
+  const holds = holdsOf(totalsBefore(tx, queue, nearest.end, nearest).groups.filter(({ granted }) => granted))
+  if (!isCompatible(queue, own, holds)) return "wait"
+  if (withFollowers) grantFollowers(tx, queue, tally([own], holds), { ...own, stamp })
   tx.set(queue.prefix + stamp, Cells.toValue({ ...own, granted: true }))
   return "granted"
 }
@@ -249,11 +286,10 @@ const versionOfAttempt = oncePerAttempt((tx) => tx.version)
  * A read to the end of the queue would conflict with each new request. So the read stops before the requests that were
  * queued after this attempt began.
  */
-const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<StoredRequest>): void => {
-  const last = holders.at(-1)!
+const grantFollowers = (tx: TxView, queue: LockQueue, holds: Holds, last: StoredRequest): void => {
   // Decide how many requests to read, by guessing that they are like the last holder. So nothing more is read if the
   // lock has no capacity left.
-  const limit = countGrantable(holders, new Array(maxFollowers).fill(withCompatibility(queue, last)))
+  const limit = countGrantable(holds, new Array(maxFollowers).fill(withCompatibility(queue, last)))
   const cells = tx.range({
     start: successor(queue.prefix + last.stamp),
     end: queue.prefix + stampBytes(versionOfAttempt(tx) + 1, 0),
@@ -261,7 +297,7 @@ const grantFollowers = (tx: TxView, queue: LockQueue, holders: ReadonlyArray<Sto
   })
   const next = cells.map(({ value }) => Cells.fromValue<Cells.StoredModeRequest>(value))
   const count = countGrantable(
-    holders,
+    holds,
     next.map((request) => withCompatibility(queue, request))
   )
   for (let i = 0; i < count; i++) tx.set(cells[i]!.key, Cells.toValue({ ...next[i]!, granted: true }))

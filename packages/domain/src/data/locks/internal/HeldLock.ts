@@ -27,7 +27,7 @@ import { assume } from "../../../stm/reads/guesses.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import { versioned } from "../../../stm/operations/withVersion.ts"
 import type * as Lock from "../LockTree.ts"
-import { heldLocksOf } from "./heldLocks.ts"
+import { type Caller, heldLocksOf, heldLocksWith, holdsMany } from "./heldLocks.ts"
 import { HeldRequest } from "./HeldRequest.ts"
 import type { LocalWaiter } from "./localWaiters.ts"
 import { cycleThrough } from "./lockCycles.ts"
@@ -48,7 +48,8 @@ const noneAhead = /* @__PURE__ */ TicketsAhead.of(exclusive, [], 1)
 export class HeldLock<Id> extends HeldRequest<Id> {
   static readonly is = typeId(this, "HeldLock")
   readonly target: LockTarget<Id>
-  nodes: ReadonlyArray<NodeMode>
+  onNewTags: (() => void) | undefined = undefined
+  private ownNodes: ReadonlyArray<NodeMode>
   /** The cleanup action as the request has written it. */
   private readonly requested: Unlock
   /** The name of the latest upgrade, which is unique in the session. */
@@ -73,8 +74,22 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     )
     this.target = target
     this.requested = cleanup
-    this.nodes = cleanup.nodes
+    this.ownNodes = cleanup.nodes
     this.localWaiter = localWaiter
+  }
+
+  get nodes(): ReadonlyArray<NodeMode> {
+    return this.ownNodes
+  }
+
+  private set nodes(nodes: ReadonlyArray<NodeMode>) {
+    this.ownNodes = nodes
+    this.onNewTags?.()
+  }
+
+  /** See `heldLocks.ts`. */
+  tags(): ReadonlyArray<string> {
+    return Cells.ticketPrefixesOf(this.target.prefix, this.nodes)
   }
 
   protected override get heldNodes(): ReadonlyArray<Key> {
@@ -165,22 +180,46 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     return Effect.flatMap(downgraded, (isThere) => (isThere ? Effect.void : this.failAsLost()))
   }
 
-  /** [Upgrade] Extends the lock. */
+  /**
+   * [Upgrade] Extends the lock. Only an upgrade that waits must list the other locks of its caller. So if they are many,
+   * it first tries without them.
+   */
   upgrade(target: ReadonlyArray<NodeMode>): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
     return Effect.withFiber((fiber) => {
       const changed = Rules.strengthened(this.nodes, target)
       if (changed.length === 0) return this.isHeld() ? Effect.void : this.failAsLost()
-      const others = treeLocksOf(this.engine, heldLocksOf(fiber)).filter((held) => held !== this)
-      const conflict = ownConflict(others, this.target.prefix, changed)
+      const conflict = ownConflict(fiber, this.target, changed, this)
       if (conflict !== undefined) return Effect.fail(conflict)
+      const waiting = Effect.withFiber((caller) => {
+        const others = treeLocksOf(this.engine, heldLocksOf(caller)).filter((held) => held !== this)
+        return Effect.asVoid(this.tryUpgrade(changed, others))
+      })
+      // The client of a server makes that first try itself.
+      if (fiber.getRef(ClientRequests.Current) !== undefined || !holdsMany(fiber)) return waiting
+      return Effect.flatMap(this.tryUpgrade(changed, "ifFree"), (isDone) => (isDone ? Effect.void : waiting))
+    })
+  }
+
+  /** [Upgrade] Extends the lock unless it would have to wait. Returns whether it has. */
+  upgradeIfFree(target: ReadonlyArray<NodeMode>): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
+    const changed = Rules.strengthened(this.nodes, target)
+    return changed.length === 0 ? Effect.succeed(true) : this.tryUpgrade(changed, "ifFree")
+  }
+
+  /** `others` are the other locks of the caller. Returns `false` only with `ifFree`. */
+  private tryUpgrade(
+    changed: ReadonlyArray<NodeMode>,
+    others: ReadonlyArray<HeldLock<unknown>> | "ifFree"
+  ): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
+    return Effect.withFiber((fiber) => {
       const before = this.nodes
       const nonce = (this.latestUpgrade = `${this.session.uniqueName()}`)
-      const holding = [this.stamp, ...others.map(({ stamp }) => stamp)]
+      const waits = others !== "ifFree"
       const cleanup: Unlock = {
         kind: "unlock",
         tree: this.target.prefix,
         nodes: changed,
-        holding,
+        holding: [this.stamp, ...(waits ? others : []).map(({ stamp }) => stamp)],
         owner: this.owner,
         nonce,
         upgrades: this.stamp
@@ -192,10 +231,11 @@ export class HeldLock<Id> extends HeldRequest<Id> {
         enqueue(store, `lock.${tree}.upgrade`, requester, (tx) =>
           lockOps.request(tx, this.session, cleanup, undefined)
         ),
-        (queued): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> => {
+        (queued): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> => {
           if (queued === undefined) return this.failAsLost()
           const reservationKey = Cells.actionPrefix(this.session.id) + queued.stamp
-          return Effect.andThen(this.failOnDeadlock(reservationKey), this.applyUpgrade(reservationKey, changed))
+          const deadlockCheck = waits ? this.failOnDeadlock(reservationKey) : Effect.void
+          return Effect.andThen(deadlockCheck, this.applyUpgrade(reservationKey, changed, waits))
         }
       )
       const cancel = Operation.make(store, `lock.${tree}.cancelUpgrade`, (tx) => {
@@ -207,7 +247,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
       return outsideLocks(
         Effect.onExit(withOutageRetries(steps), (exit) => {
           // A server undoes nothing for a client. The client does that itself.
-          if (exit._tag === "Success" || client !== undefined) return Effect.void
+          if ((exit._tag === "Success" && exit.value) || client !== undefined) return Effect.void
           this.nodes = before
           return releaseInBackground(store, cancel, exit)
         })
@@ -217,35 +257,44 @@ export class HeldLock<Id> extends HeldRequest<Id> {
 
   private applyUpgrade(
     reservationKey: Key,
-    changed: ReadonlyArray<NodeMode>
-  ): Effect.Effect<void, Lock.LockError | StoreError.StoreError, Id> {
+    changed: ReadonlyArray<NodeMode>,
+    waits: boolean
+  ): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
     const { store, tree } = this.target
     const run = versioned(store, `lock.${tree}.convert`, (tx) => {
       const result = lockOps.applyUpgrade(tx, this.actionKey, reservationKey, this.nodes, changed)
-      if (result === "wait") throw retry
+      if (result === "wait" && waits) throw retry
       return result
     })
     return Effect.flatMap(run, ({ value, version }) => {
+      if (value === "wait") return Effect.succeed(false)
       // A store that closes ends its session first, which wakes this wait.
       if (value === "gone" || !this.recordGrant(version))
         return Effect.mapError(this.failAsLost(), (lost) => (this.engine.isClosing ? this.engine.closedError() : lost))
       const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))
       this.nodes = [...this.nodes.filter(({ node }) => !stronger.has(node)), ...changed]
-      return Effect.void
+      return Effect.succeed(true)
     })
   }
 }
 
+const isTreeLockOf = (engine: Engine, held: object): held is HeldLock<unknown> =>
+  HeldLock.is(held) && held.engine === engine && held.isHeld()
+
 /** Returns the tree locks that a caller holds in one store. */
 export const treeLocksOf = (engine: Engine, holding: ReadonlyArray<object>): ReadonlyArray<HeldLock<unknown>> =>
-  holding.filter((held): held is HeldLock<unknown> => HeldLock.is(held) && held.engine === engine && held.isHeld())
+  holding.filter((held) => isTreeLockOf(engine, held))
 
 /** Returns the error for a request that conflicts with a lock of its caller, which would wait for itself. */
 export const ownConflict = (
-  holding: ReadonlyArray<HeldLock<unknown>>,
-  tree: Key,
-  nodes: ReadonlyArray<NodeMode>
+  caller: Caller,
+  { engine, prefix }: Pick<LockTarget<unknown>, "engine" | "prefix">,
+  nodes: ReadonlyArray<NodeMode>,
+  except?: object
 ): Lock.LockError | undefined => {
-  const own = holding.find(({ nodes: held, target }) => target.prefix === tree && Rules.conflict(held, nodes))
+  const tags = () => lockOps.conflictingTicketRanges(prefix, nodes).map(({ start }) => start)
+  const conflicts = (held: object): held is HeldLock<unknown> =>
+    held !== except && isTreeLockOf(engine, held) && held.target.prefix === prefix && Rules.conflict(held.nodes, nodes)
+  const [own] = heldLocksWith(caller, tags, conflicts, 1)
   return own === undefined ? undefined : alreadyHeld(own.label, own.nodes)
 }

@@ -39,7 +39,7 @@ export interface HeldRequestOptions<Id> {
 type Failure = LockError | StoreError
 
 /** Reads a request's cleanup action and the tickets ahead of it. Returns `undefined` if the action is gone. */
-type ReadAhead = (tx: TxView) => TicketsAhead | undefined
+export type ReadAhead = (tx: TxView) => TicketsAhead | undefined
 
 /** Whether the store is in memory or in a file, so that a call of it costs no round trip. */
 export const hasNoRoundTrips = (engine: Engine): boolean =>

@@ -131,16 +131,20 @@ export class LocalWaiter {
 
 /**
  * Runs the wait of a request for permits. If the request is far back, `wait` gets an effect that ends when it is time to
- * read.
+ * read. It also gets the number of this process's requests that are not granted yet.
  */
 export const amongLocalWaiters = <A, E, R>(
   request: { readonly engine: Engine; readonly queue: Key; readonly stamp: Key; readonly demand: Demand },
-  wait: (untilNear: Effect.Effect<void> | undefined) => Effect.Effect<A, E, R>
+  wait: (untilNear: Effect.Effect<void> | undefined, count: number) => Effect.Effect<A, E, R>
 ): Effect.Effect<A, E, R> =>
   Effect.uninterruptibleMask((restore) => {
     const { demand, engine, queue, stamp } = request
-    const waiter = new LocalWaiter(waitQueuesOf(engine), [queue], stamp, demand, maxReadingAhead)
-    return Effect.onExitPrimitive(restore(wait(waiter.untilNear())), () => void waiter.leave())
+    const waitQueues = waitQueuesOf(engine)
+    const waiter = new LocalWaiter(waitQueues, [queue], stamp, demand, maxReadingAhead)
+    return Effect.onExitPrimitive(
+      restore(wait(waiter.untilNear(), waitQueues[queue]!.count)),
+      () => void waiter.leave()
+    )
   })
 
 /** Adds a writer, whose exclusive tickets are in `queues`. It must leave when it gives up or loses any of them. */

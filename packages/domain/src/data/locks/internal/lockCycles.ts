@@ -13,7 +13,8 @@ import * as Cells from "../../../core/locks/LockCells.ts"
 import * as Rules from "../../../core/locks/LockRules.ts"
 import { type Unlock, cleanupOf } from "../../../core/sessions/SessionCells.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
-import { latestBlocker, conflictingTicketRanges, type StoredRequest, requestsIn } from "./lockOps.ts"
+import { maxListedLocks } from "./heldLocks.ts"
+import { latestBlocker, conflictingTicketRanges, conflictRanges, type StoredRequest, requestsIn } from "./lockOps.ts"
 
 /**
  * Returns a cycle of waits that starts at this request, or `undefined`. Only the youngest request of a cycle must fail.
@@ -25,8 +26,31 @@ export const cycleThrough = (tx: TxView, actionKey: Key, sid: string): ReadonlyA
   if (action === undefined) return undefined
   const stamp = Cells.stampOf(actionKey)
   const start: StoredRequest = { sid, stamp, actionKey, cleanup: cleanupOf(action) as Unlock }
+  if (!mayBeAwaited(tx, start)) return undefined
   const graph = new WaitGraph(tx, start)
   return Rules.cycleThrough(start, (request) => graph.waitsFor(request))
+}
+
+/**
+ * Whether any request may wait for a lock that the caller of this one holds. If not, there is no cycle, and the search
+ * need not read the queue ahead, which may be long.
+ */
+const mayBeAwaited = (tx: TxView, { cleanup: { holding, tree, upgrades }, sid }: StoredRequest): boolean => {
+  if (upgrades !== undefined || holding.length > maxListedLocks) return true
+  const keys = holding.map((stamp) => Cells.actionPrefix(sid) + stamp)
+  tx.prefetch(keys, [])
+  const checks = keys.flatMap((key) => {
+    const action = tx.get(key)
+    const held = action && (cleanupOf(action) as Unlock)
+    // One of the two tickets may be that of the lock itself.
+    const ranges = held?.tree === tree ? conflictRanges(tree, held.nodes) : []
+    return ranges.map((range) => ({ range: { ...range, limit: 2 }, stamp: Cells.stampOf(key) }))
+  })
+  tx.prefetch(
+    [],
+    checks.map(({ range }) => range)
+  )
+  return checks.some(({ range, stamp }) => tx.range(range).some(({ key }) => Cells.stampOf(key) !== stamp))
 }
 
 class WaitGraph {
@@ -52,11 +76,16 @@ class WaitGraph {
    */
   waitsFor(request: StoredRequest): ReadonlyArray<StoredRequest> {
     const ranges = this.unlistedRanges(request)
-    this.tx.prefetch([], this.nested.has(request.sid) ? ranges : [...ranges, actionsOf(request.sid)])
+    // Most upgrades need not wait, and then don't need the cleanup actions of their session, which may be many.
+    const mayBeFree = request === this.start && request.cleanup.upgrades !== undefined
+    this.tx.prefetch([], mayBeFree || this.nested.has(request.sid) ? ranges : [...ranges, actionsOf(request.sid)])
     const blockers = this.blockers(request, ranges)
     // Without a wait there is no cycle.
     if (request === this.start && blockers.length === 0) return blockers
-    return [...blockers, ...this.waitingRequestsOfHolder(request)].filter(({ stamp }) => stamp <= this.start.stamp)
+    // The newest blocker comes first. Its ranges include those of the others, which would each cost a round trip.
+    return [...blockers.toReversed(), ...this.waitingRequestsOfHolder(request)].filter(
+      ({ stamp }) => stamp <= this.start.stamp
+    )
   }
 
   /**

@@ -242,6 +242,9 @@ interface Ticket {
 
 const actionKeyOf = ({ key, value }: Ticket): Key => Cells.actionPrefix(sidOfTicket(value)) + Cells.stampOf(key)
 
+/** The number of tickets of each range that an upgrade reads first. */
+const frontTickets = 8
+
 /**
  * [Upgrade] Applies an upgrade if no other request blocks it. Returns "wait" if one does. The transaction has then read
  * all that blocks the upgrade, so a `retry` wakes when that changes. Returns "gone" if the request no longer exists.
@@ -260,10 +263,15 @@ export const applyUpgrade = (
   if (base === undefined || tx.get(reservationKey) === undefined) return "gone"
   const cleanup = cleanupOf(base) as Unlock
   const own = new Set([actionKey, reservationKey])
-  for (const request of requestsIn(tx, cleanup.tree, conflictingTicketRanges(cleanup.tree, changed))) {
-    if (request !== undefined && own.has(request.actionKey)) continue
-    if (request === undefined || blocksUpgrade(tx, Cells.stampOf(actionKey), changed, request)) return "wait"
-  }
+  const ranges = conflictingTicketRanges(cleanup.tree, changed)
+  const blocks = (request: StoredRequest | undefined): boolean =>
+    request === undefined ||
+    (!own.has(request.actionKey) && blocksUpgrade(tx, Cells.stampOf(actionKey), changed, request))
+  // One blocking request is enough, and holders come first. If an upgrade read all of them, so would each release.
+  const fronts = ranges.map((range) => ({ ...range, limit: frontTickets }))
+  if (requestsIn(tx, cleanup.tree, fronts).some(blocks)) return "wait"
+  const long = ranges.filter((_, i) => tx.range(fronts[i]!).length === frontTickets)
+  if (requestsIn(tx, cleanup.tree, long).some(blocks)) return "wait"
   if (mayBeHeldByOthers(tx, cleanup.tree, Cells.stampOf(actionKey), before, changed)) return "wait"
   release(tx, reservationKey)
   const stronger = new Map(changed.map(({ mode, node }) => [node, mode]))

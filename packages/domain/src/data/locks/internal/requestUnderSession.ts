@@ -31,7 +31,7 @@ import { retryWhole } from "../../../stm/context/outageRetries.ts"
 import { withVersion } from "../../../stm/operations/withVersion.ts"
 import { OnWait } from "../../../stm/waiting/OnWait.ts"
 import { LockError } from "../LockTree.ts"
-import { heldLocksOf, type Restore } from "./heldLocks.ts"
+import { type Restore, sampleOfHeldLocks } from "./heldLocks.ts"
 import type { LocalWaiter } from "./localWaiters.ts"
 import type { RequestDeadline } from "./RequestDeadline.ts"
 
@@ -213,7 +213,7 @@ export const requestUnderSession = <A, E, Id>(
   const requestUnder = (session: Sessions.Session, fiber: Fiber.Fiber<unknown, unknown>) => {
     const { context } = fiber
     const { engine } = Context.getUnsafe(context, store)
-    for (const held of heldLocksOf(fiber)) if (isFence(held)) warnOfSecondStore(held, context, engine)
+    for (const held of sampleOfHeldLocks(fiber)) if (isFence(held)) warnOfSecondStore(held, context, engine)
     const client = Context.get(context, ClientRequests.Current)
     // Several servers make requests under a client's session, so a number of this engine would not be unique there.
     const nonce = Context.get(context, OfClient) === undefined ? `${engine.uniqueNumber()}` : session.uniqueName()
