@@ -71,6 +71,7 @@ export const leftToAll = [
   "packages/tuplespace/test/schemaKinds.test.ts",
   "test/engine/lostUpdates.integration.test.ts",
   "test/leases/prefetch/rest.simulation.test.ts",
+  "test/linear/jobs.simulation.test.ts",
   "test/linear/law.simulation.test.ts",
   "test/recovery/law.simulation.test.ts",
   "test/reruns/law.simulation.test.ts"

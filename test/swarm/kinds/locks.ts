@@ -71,7 +71,7 @@ const setUnderLostLock = (h: Guarded, value: Value, moment: keyof typeof moments
   const work = Effect.flatMap(Fences, (fences) => {
     const fence = fences.at(lost === "path" ? -2 : -1)
     // The fences of a typed client are in its server.
-    return fence === undefined ? Effect.void : moments[moment](revoke(fence), h.map.set(ofLostLocks, value))
+    return fence?.engine === undefined ? Effect.void : moments[moment](revoke(fence), h.map.set(ofLostLocks, value))
   })
   const path = h.locks.write(`/lost/${textOf(value)}`)
   return Effect.catchIf(
