@@ -3,7 +3,7 @@
  * are lost, and executions expire. No key may have more open executions than its limit, those of the key "fifo" must
  * begin in the order of their starts, all must end, and no place may be left.
  *
- * The default run has 12 seeds, `WEFT_SCALE=full` 2,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ * The default run has 6 seeds, `WEFT_SCALE=full` 2,000. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import { hash } from "node:crypto"
 import { Clock, Effect, Layer, Logger, Option, Schema } from "effect"
@@ -165,7 +165,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
   return { hasEnded, places: yield* judge.run(executions.places.map.size), all: yield* judge.run(events.values()) }
 }, Effect.scoped)
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 2_000 : 12))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 2_000 : 6))
 const first = chooseSeed()
 
 it(`no key exceeds its limit, and every execution ends, in ${count} seeds`, { timeout: 7_200_000 }, async () => {

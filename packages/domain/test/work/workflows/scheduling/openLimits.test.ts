@@ -1,8 +1,4 @@
-/**
- * The option `open` of `WeftWorkflow.withScheduling` limits the executions of a key that have not ended. The first word
- * of an execution's idempotency key is its open key. By default, an execution logs that it begins, waits for the signal
- * "go", and has a compensation.
- */
+/** The option `open` limits the executions of a key that have not ended. `lines.ts` has the harness. */
 import { assert } from "@effect/vitest"
 import { Effect, Exit, Stream } from "effect"
 import { Workflow } from "effect/workflow"
@@ -10,57 +6,10 @@ import * as Archive from "../../../../src/admin/archive/Archive.ts"
 import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
-import { executions, loggedStep, scenario, signal, sleep, step } from "../../../support/workflows/support.ts"
-import { inOrder, inParallel, law, makeOutage, resumeWith, wait3s, type WorkflowCode } from "../laws.ts"
-import { openShop, range, type Scheduling } from "./shop.ts"
-
-type Open = Omit<NonNullable<Scheduling["open"]>, "key">
-
-const usual = (log: Array<string>) => (key: string) =>
-  inOrder(
-    Workflow.withCompensation(loggedStep(log, key), () =>
-      Effect.andThen(sleep("undoing", 10_000), loggedStep(log, `undo ${key}`))
-    ),
-    signal("go")
-  )
-
-const openLines = Effect.fnUntraced(function* (
-  body: (key: string) => WorkflowCode,
-  open: Open | ((key: string) => Open) = {},
-  options?: Parameters<typeof openShop>[2]
-) {
-  const scheduling = (key: string) => ({
-    open: { key: key.split(" ")[0]!, ...(typeof open === "function" ? open(key) : open) }
-  })
-  const shop = yield* openShop(body, scheduling, options)
-  const { app, workflow } = shop
-  const idOf = (key: string) => workflow.executionId({ key })
-  const withId =
-    <A, E, R>(use: (id: string) => Effect.Effect<A, E, R>) =>
-    (key: string) =>
-      Effect.flatMap(idOf(key), use)
-  return {
-    ...shop,
-    withId,
-    startAll: (...keys: Array<string>) => Effect.forEach(keys, shop.start),
-    go: withId((id) => Tx.transact(executions.signal([workflow._tag, id], "go", { value: "go" }))),
-    interrupt: withId((id) => app.call(workflow.interrupt(id))),
-    /** The outcome of each execution, `waits` if it waits for its key, or else its state. */
-    states: (...keys: Array<string>) =>
-      Effect.forEach(keys, (key) =>
-        Effect.map(shop.get(key), (it) => it?.outcome ?? (it?.waitsFor?.[0]?.kind === "key" ? "waits" : it?.state))
-      ),
-    listed: (options: Parameters<typeof WeftWorkflow.list>[1]) =>
-      Effect.map(app.call(Stream.runCollect(WeftWorkflow.list(workflow, options))), (all) =>
-        all.map(({ payload }) => payload._tag === "Some" && payload.value.key)
-      )
-  }
-})
-type Lines = Effect.Success<ReturnType<typeof openLines>>
-
-const found = inspect.of(executions, "Law")
-const places = executions.places.map
-const aMinute = Effect.sleep("1 minute")
+import { executions, signal, step } from "../../../support/workflows/support.ts"
+import { inOrder, inParallel, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
+import { range } from "./shop.ts"
+import { aMinute, found, type Lines, type Open, openLines, places, usual } from "./lines.ts"
 
 law("executions of a full key wait in the order of their starts, and leave nothing behind", function* ({ log }) {
   const shop = yield* openLines(usual(log), { max: 2 })
@@ -240,130 +189,4 @@ law("executions from before the deploy have no key, and don't count", function* 
   const shop = yield* openLines(usual(log))
   yield* inOrder(shop.app.work, shop.app.start, wait3s, shop.startAll("a", "a 1"), wait3s)
   assert.deepStrictEqual([log, yield* shop.listed({ key: "a" })], [["a", "a 1"], ["a 1"]])
-})
-
-// Children ------------------------------------------------------------------------------------------------------------
-
-law("the children of a key run one by one, and those that wait end with their parent", function* ({ log }) {
-  const shop = yield* openLines(usual(log), {}, { workflow: "Child" })
-  const parent = yield* scenario(() => inParallel(...range(30).map((i) => shop.workflow.execute({ key: `a ${i}` }))))
-  yield* inOrder(shop.app.work, parent.work, parent.start, wait3s)
-  yield* inOrder(shop.go(log[0]!), wait3s)
-  assert.lengthOf(log, 2)
-  yield* inOrder(parent.interrupt, Effect.exit(parent.result))
-  assert.deepStrictEqual([log.slice(2), yield* places.size], [[`undo ${log[1]}`], 0])
-})
-
-for (const onFull of ["wait", "skip"] as const)
-  law(`a child that starts again joins its line again, with ${onFull}`, function* ({ does, log }) {
-    const outage = makeOutage()
-    const body = (key: string) => (key === "a child" ? inOrder(step("call", outage.call), does(key)) : signal("go"))
-    const shop = yield* openLines(body, { onFull }, { workflow: "Child" })
-    const parent = yield* scenario(() => shop.workflow.execute({ key: "a child" }), { halts: true })
-    yield* inOrder(
-      shop.app.work,
-      parent.work,
-      parent.start,
-      wait3s,
-      shop.start("a other"),
-      outage.end,
-      parent.resume,
-      wait3s
-    )
-    const expected: unknown = onFull === "wait" ? [["waits"], "suspended"] : [["interrupted"], "failed"]
-    assert.deepStrictEqual([yield* shop.states("a child"), yield* parent.state] as unknown, expected)
-    yield* inOrder(shop.go("a other"), wait3s, parent.resume, parent.result)
-    assert.deepStrictEqual([log, yield* places.size], [["a child"], 0])
-  })
-
-law("the parent of a skipped child does not hang", function* ({ log }) {
-  const shop = yield* openLines(usual(log), { onFull: "skip" }, { workflow: "Child" })
-  const parent = yield* scenario(() => Effect.catchDefect(shop.workflow.execute({ key: "a 1" }), Effect.succeed))
-  yield* inOrder(shop.start("a 0"), parent.work)
-  assert.include(yield* parent.result, "was interrupted")
-})
-
-for (const how of ["directly", "through another workflow", "after another caller has started it"])
-  law(`a parent is refused if it awaits a child behind its own place ${how}`, function* ({ does, log }) {
-    const child = Effect.suspend((): WorkflowCode => shop.workflow.execute({ key: "a child" }))
-    const middle = yield* scenario(() => child, { workflow: "Middle" })
-    const first = how.startsWith("through") ? middle.workflow.execute({ key: "a" }) : child
-    const onFull = how.startsWith("after") ? "wait" : "interrupt"
-    const shop: Lines = yield* openLines((key) => (key === "a" ? first : does(key)), { onFull })
-    yield* inOrder(shop.start("a"), how.startsWith("after") ? shop.start("a child") : Effect.void)
-    yield* inOrder(shop.app.work, middle.work, wait3s)
-    const refused = how.startsWith("through") ? middle : shop.app
-    assert.include((yield* refused.job)!.failure, `its key "a" is full, and it would wait for execution ${shop.app.id}`)
-    assert.deepStrictEqual([yield* refused.state, log], ["failed", []])
-    assert.deepStrictEqual(yield* shop.states("a child"), [how.startsWith("after") ? "waits" : undefined])
-  })
-
-law("a parent may await a child of its own key while there is room, and one of another key", function* ({ does, log }) {
-  const children = Effect.suspend((): WorkflowCode =>
-    Effect.forEach(["a 1", "b 1"], (key) => shop.workflow.execute({ key }))
-  )
-  const body = (key: string) => (key === "a" ? children : key === "b 0" ? signal("go") : does(key))
-  const shop: Lines = yield* openLines(body, (key) => ({ max: key.startsWith("a") ? 2 : 1 }))
-  yield* inOrder(shop.startAll("b 0", "a"), shop.app.work, wait3s, shop.go("b 0"), shop.app.result)
-  assert.deepStrictEqual(log, ["a 1", "b 1"])
-})
-
-for (const onFull of ["wait", "skip", "interrupt"] as const)
-  law(`a detached successor waits for its starter, with ${onFull}`, function* ({ does, log }) {
-    const next = Effect.suspend((): WorkflowCode =>
-      shop.workflow.execute({ key: "a 1" }, { discard: true, detached: true })
-    )
-    const shop: Lines = yield* openLines(
-      (key) => inOrder(key === "a" ? inOrder(next, sleep("s", 5_000)) : Effect.void, does(key)),
-      { onFull }
-    )
-    yield* inOrder(shop.start("a"), shop.app.work, aMinute)
-    assert.deepStrictEqual(
-      [log, yield* shop.states("a", "a 1")],
-      [
-        ["a", "a 1"],
-        ["success", "success"]
-      ]
-    )
-  })
-
-// Stale places ---------------------------------------------------------------------------------------------------------
-
-/** Ends an execution as a release without open limits does. `test/releases` has the real one. */
-const endAndKeepPlace = (id: string) =>
-  Tx.transact(executions.end(["Law", id], { value: null }, "success", { at: 0, value: null }))
-
-law("a worker frees a stale place at its start, and when the execution ends", function* ({ log }) {
-  const shop = yield* openLines(usual(log))
-  const end = shop.withId(endAndKeepPlace)
-  yield* inOrder(Effect.forEach(range(100), (i) => inOrder(shop.start(`${i}`), end(`${i}`))))
-  yield* inOrder(shop.startMany("a", 4), end("a 0"), shop.app.work, wait3s)
-  assert.deepStrictEqual([log, yield* places.size], [["a 1"], 3])
-  yield* inOrder(end("a 1"), wait3s)
-  assert.deepStrictEqual(log, ["a 1", "a 2"])
-  // The removal of the execution begins before the worker sees its end.
-  const endAndRemove = (id: string) =>
-    Tx.transact(inOrder(endAndKeepPlace(id), executions.journal.remove(["Law", id, "start", ""])))
-  yield* inOrder(shop.withId(endAndRemove)("a 2"), wait3s, end("a 3"), wait3s)
-  assert.deepStrictEqual([log, yield* places.size], [["a 1", "a 2", "a 3"], 0])
-})
-
-law("a start frees a stale place without a worker", function* ({ log }) {
-  const shop = yield* openLines(usual(log), { onFull: "skip" })
-  yield* inOrder(shop.start("a 0"), shop.withId(endAndKeepPlace)("a 0"), shop.start("a 1"))
-  yield* inOrder(shop.withId((id) => inOrder(endAndKeepPlace(id), inspect.remove(found, id)))("a 1"), shop.start("a 1"))
-  assert.deepStrictEqual([yield* shop.states("a 1"), yield* places.size], [["ready"], 1])
-})
-
-law("a waiting execution whose place is lost joins its line again at a resume", function* ({ log }) {
-  const shop = yield* openLines(usual(log))
-  yield* inOrder(shop.startAll("a 0", "a"), shop.app.work, wait3s, places.clear, shop.startAll("a 1", "a 2"))
-  yield* inOrder(resumeWith(shop.app), shop.go("a 0"), wait3s)
-  assert.deepStrictEqual(
-    [log, yield* shop.listed({ key: "a" })],
-    [
-      ["a 0", "a 1"],
-      ["a 1", "a 2", "a"]
-    ]
-  )
 })

@@ -1,0 +1,48 @@
+/** An older release ends executions without freeing their places. `lines.ts` has the harness. */
+import { assert } from "@effect/vitest"
+import { Effect } from "effect"
+import * as Tx from "../../../../src/stm/Tx.ts"
+import * as inspect from "../../../../src/work/workflows/inspect.ts"
+import { executions } from "../../../support/workflows/support.ts"
+import { inOrder, resumeWith, wait3s } from "../laws.ts"
+import { range } from "./shop.ts"
+import { found, openLines, places, usual } from "./lines.ts"
+
+/** Ends an execution as a release without open limits does. `test/releases` has the real one. */
+const endAndKeepPlace = (id: string) =>
+  Tx.transact(executions.end(["Law", id], { value: null }, "success", { at: 0, value: null }))
+
+law("a worker frees a stale place at its start, and when the execution ends", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  const end = shop.withId(endAndKeepPlace)
+  yield* inOrder(Effect.forEach(range(100), (i) => inOrder(shop.start(`${i}`), end(`${i}`))))
+  yield* inOrder(shop.startMany("a", 4), end("a 0"), shop.app.work, wait3s)
+  assert.deepStrictEqual([log, yield* places.size], [["a 1"], 3])
+  yield* inOrder(end("a 1"), wait3s)
+  assert.deepStrictEqual(log, ["a 1", "a 2"])
+  // The removal of the execution begins before the worker sees its end.
+  const endAndRemove = (id: string) =>
+    Tx.transact(inOrder(endAndKeepPlace(id), executions.journal.remove(["Law", id, "start", ""])))
+  yield* inOrder(shop.withId(endAndRemove)("a 2"), wait3s, end("a 3"), wait3s)
+  assert.deepStrictEqual([log, yield* places.size], [["a 1", "a 2", "a 3"], 0])
+})
+
+law("a start frees a stale place without a worker", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { onFull: "skip" })
+  yield* inOrder(shop.start("a 0"), shop.withId(endAndKeepPlace)("a 0"), shop.start("a 1"))
+  yield* inOrder(shop.withId((id) => inOrder(endAndKeepPlace(id), inspect.remove(found, id)))("a 1"), shop.start("a 1"))
+  assert.deepStrictEqual([yield* shop.states("a 1"), yield* places.size], [["ready"], 1])
+})
+
+law("a waiting execution whose place is lost joins its line again at a resume", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  yield* inOrder(shop.startAll("a 0", "a"), shop.app.work, wait3s, places.clear, shop.startAll("a 1", "a 2"))
+  yield* inOrder(resumeWith(shop.app), shop.go("a 0"), wait3s)
+  assert.deepStrictEqual(
+    [log, yield* shop.listed({ key: "a" })],
+    [
+      ["a 0", "a 1"],
+      ["a 1", "a 2", "a"]
+    ]
+  )
+})
