@@ -25,12 +25,15 @@ const storeOf = (test: TestContext) => {
     const child = spawn(process.execPath, [program, store], { ...under(release), stdio: ["pipe", "pipe", "inherit"] })
     const [lines, closed] = [createInterface({ input: child.stdout }), once(child, "close")]
     lines.on("line", (line) => (line === "done" ? lines.emit("done") : begun.push(line.replace("begins ", ""))))
-    test.onTestFinished(() => (child.kill("SIGKILL"), closed.then(() => {})))
+    test.onTestFinished(async () => {
+      child.kill("SIGKILL")
+      await closed
+    })
     return {
       does: async (...commands: Array<string>) => {
         for (const command of commands) await Promise.all([once(lines, "done"), child.stdin.write(`${command}\n`)])
       },
-      stop: () => (child.stdin.end(), closed)
+      stop: () => Promise.all([closed, child.stdin.end()])
     }
   }
   /** Returns what the new command line prints, whatever its exit code. */
@@ -71,6 +74,8 @@ describeUnless(withoutHistory(), "open limits beside an older release", () => {
     for (const name of names.slice(1).toReversed()) await fresh.does(`signal ${name}`)
     await fresh.does("signal 0", "success 11")
     expect(begun).toEqual(["a", "c", ...names])
-    await expect.poll(() => printed("export", "workflow/open"), { timeout: hangMillis }).toMatch(/^(?![^]*"ada")[^]*workflow\/open/)
+    await expect
+      .poll(() => printed("export", "workflow/open"), { timeout: hangMillis })
+      .toMatch(/^(?![^]*"ada")[^]*workflow\/open/)
   })
 })

@@ -2,7 +2,8 @@
 import { assert } from "@effect/vitest"
 import { Effect } from "effect"
 import { scenario, signal, sleep, step } from "../../../support/workflows/support.ts"
-import { inOrder, inParallel, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
+import { inOrder, inParallel, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
+import { range } from "./shop.ts"
 import { aMinute, type Lines, openLines, places, usual } from "./lines.ts"
 
 law("the children of a key run one by one, and those that wait end with their parent", function* ({ log }) {
@@ -36,6 +37,15 @@ for (const onFull of ["wait", "skip"] as const)
     yield* inOrder(shop.go("a other"), wait3s, parent.resume, parent.result)
     assert.deepStrictEqual([log, yield* places.size], [["a child"], 0])
   })
+
+law("a child that was stopped while it waited keeps its payload and its signals", function* ({ log }) {
+  const shop = yield* openLines(usual(log), {}, { workflow: "Child" })
+  const child = shop.workflow.execute({ key: "a 1" })
+  const parent = yield* scenario(() => inOrder(Effect.raceFirst(child, sleep("limit", 10_000)), child))
+  yield* inOrder(shop.start("a 0"), shop.app.work, parent.work, parent.start, wait3s, shop.go("a 1"), aMinute)
+  yield* inOrder(shop.go("a 0"), wait3s)
+  assert.deepStrictEqual([log, yield* parent.state], [["a 0", "a 1"], "ended"])
+})
 
 law("the parent of a skipped child does not hang", function* ({ log }) {
   const shop = yield* openLines(usual(log), { onFull: "skip" }, { workflow: "Child" })

@@ -96,6 +96,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
     const afterCommit = Effect.suspend(() => {
       if (onKill !== undefined && !isDead && random.chance(0.006)) {
         isDead = true
+        situations.note("a kill")
         onKill()
       }
       const isLost = random.chance(0.03)
@@ -109,7 +110,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
   }
   const [context, kills] = [yield* Effect.context<never>(), [] as Array<() => void>]
   const startWorker = (): void => {
-    const { backend, clock, kill } = connect(() => (situations.note("a kill"), startWorker()))
+    const { backend, clock, kill } = connect(startWorker)
     const handlers = Layer.mergeAll(Sync.toLayer(sync), Parent.toLayer(parent))
     const work = Effect.flatMap(openProcess(backend), ({ run }) => run(Layer.launch(Layer.provide(handlers, engine()))))
     kills.push(kill)

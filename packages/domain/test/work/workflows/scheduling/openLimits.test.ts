@@ -35,12 +35,13 @@ law("a start joins its transaction, and concurrent starts in one get places of t
 
 law("the lowest limit counts, and a higher one admits many at once", function* ({ log }) {
   const shop = yield* openLines(usual(log), (key) => ({ max: key.includes("low") ? 1 : 300 }))
-  yield* inOrder(shop.app.work, shop.start("a first"), shop.start("a low"), shop.startMany("a", 130), wait3s)
-  assert.deepStrictEqual(log, ["a first"])
+  yield* inOrder(shop.app.work, shop.startAll("a gone", "a first", "a low"), shop.startMany("a", 110), wait3s)
+  yield* inOrder(shop.go("a gone"), wait3s)
+  assert.deepStrictEqual(log, ["a gone", "a first"])
   yield* inOrder(shop.go("a first"), wait3s, shop.startAll("b low", "b second"), wait3s)
-  assert.deepStrictEqual(log, ["a first", "a low", "b low"])
+  assert.deepStrictEqual(log, ["a gone", "a first", "a low", "b low"])
   yield* inOrder(shop.go("a low"), aMinute)
-  assert.strictEqual(log.length, 133)
+  assert.strictEqual(log.length, 114)
 })
 
 /** None of these lets the waiting execution "a 1" run, or costs it its place. */

@@ -3,8 +3,8 @@ import { assert } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
-import { executions } from "../../../support/workflows/support.ts"
-import { inOrder, resumeWith, wait3s } from "../laws.ts"
+import { executions, scenario } from "../../../support/workflows/support.ts"
+import { inOrder, law, resumeWith, wait3s } from "../laws.ts"
 import { range } from "./shop.ts"
 import { found, openLines, places, usual } from "./lines.ts"
 
@@ -32,6 +32,15 @@ law("a start frees a stale place without a worker", function* ({ log }) {
   yield* inOrder(shop.start("a 0"), shop.withId(endAndKeepPlace)("a 0"), shop.start("a 1"))
   yield* inOrder(shop.withId((id) => inOrder(endAndKeepPlace(id), inspect.remove(found, id)))("a 1"), shop.start("a 1"))
   assert.deepStrictEqual([yield* shop.states("a 1"), yield* places.size], [["ready"], 1])
+})
+
+law("a child that starts again frees its own stale place", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { max: 2 }, { workflow: "Child" })
+  const parent = yield* scenario(() => shop.workflow.execute({ key: "a" }), { halts: true })
+  const failure = { cause: [{ error: "no" }] }
+  const fail = Tx.transact(executions.end(["Child", shop.app.id], failure, "failure", { at: 0, value: null }))
+  yield* inOrder(parent.work, parent.start, wait3s, fail, wait3s, parent.resume, wait3s)
+  assert.deepStrictEqual([yield* shop.states("a"), yield* places.size], [["ready"], 1])
 })
 
 law("a waiting execution whose place is lost joins its line again at a resume", function* ({ log }) {
