@@ -21,9 +21,10 @@ const usesStoredTimes =
 /** Classes of the platform, and those of Effect that have no guard or that only the command line asks for. */
 const foreignClasses =
   "Error RangeError TypeError AggregateError Uint8Array Map RegExp Set Date URL IncomingMessage TLSSocket PlatformError CliError Pipeable"
-/** Our classes whose objects are thrown and caught inside one store, log or handler, and so stay in one copy of Weft. */
+/** Our classes whose objects are made and used inside one store, log, handler or reader, and so stay in one copy of Weft. */
 const privateClasses =
-  "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown Ended Failure CommandError Ready AttemptFailed"
+  "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown Ended Failure CommandError Ready AttemptFailed " +
+  "Cell LongNumber Readings"
 
 /** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
 const ownState =

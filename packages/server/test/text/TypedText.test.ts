@@ -265,7 +265,7 @@ it.each<[string, Any, string, unknown]>([
 
 it("reads a secret, and never quotes one", () => {
   const secret = S.Struct({ born: S.Redacted(S.Date) })
-  expect(Redacted.value((row(secret, { born: "31.1.2025" }) as any).born)).toEqual(at("2025-01-31"))
+  expect(Redacted.value((row(secret, { born: "31.1.2025" }) as typeof secret.Type).born)).toEqual(at("2025-01-31"))
   expect(row(secret, { born: "1985-02-30" })).toBe("refused: born: The secret is not a day of the calendar []")
   expect(json(secret, '{"born": hunter2}')).not.toContain("hunter")
 })
