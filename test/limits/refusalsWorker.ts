@@ -149,6 +149,7 @@ if (role === "--serve") {
   })
   await run(Effect.scoped(served), storeAt(where))
 } else if (role === "--local" || role === "--remote") {
+  // These calls have the same types on remote handles, apart from their services.
   const handles = role === "--local" ? api : (Collections.remote(api) as unknown as typeof api)
   const layer = role === "--local" ? storeAt(where) : Client.layer(api, `weft://127.0.0.1:${where}`)
   const outcome = outcomeOf(() => localCalls[name]!(handles))

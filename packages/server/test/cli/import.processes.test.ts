@@ -295,3 +295,23 @@ test("`weft queue retry` fails if it leaves dead letters, unless --limit has ask
   expect((yield* weft("queue", "retry", "charges")).exitCode).toBe(0)
   expect(yield* app(charges.size)).toBe(201)
 })
+
+it("a file that is not UTF-8 is refused, and one with a byte order mark, empty lines and CRLF is imported", () =>
+  run(
+    Effect.gen(function* () {
+      const folder = yield* directory
+      const [file, path] = [join(folder, "names.ndjson"), join(folder, "names.weft")]
+      const names = DMap.make("names", { key: Schema.String, value })
+      yield* Effect.provide(names.set("Müller", 1), Store.layer(FileBackend.layer({ path })))
+      const weft = weftAt(`file:${path}`)
+      yield* weft("export", "--output", file)
+      const text = readFileSync(file, "utf8")
+      writeFileSync(file, text.replace("Müller", "Möller"), "latin1")
+      expect((yield* weft("import", file, "--replace")).stderr).toContain("not UTF-8")
+      const keys = Effect.provide(names.keys(), Store.layer(FileBackend.layer({ path })))
+      expect(yield* keys).toEqual(["Müller"])
+      writeFileSync(file, `\uFEFF\n${text.replace("Müller", "M\uFFFD")}`.replaceAll("\n", "\r\n"))
+      yield* weft("import", file, "--replace")
+      expect(yield* keys).toEqual(["M\uFFFD"])
+    })
+  ))

@@ -30,7 +30,7 @@ export const hasDates = (ast: AST): boolean => hasNode(ast, (node) => typeIdOf(n
 const writtenTime = /^[+-]?\d{4,6}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}(Z|[+-]\d\d:\d\d)/
 
 /** A day, or a time with its offset. Any other spelling depends on conventions, or on the time zone of this machine. */
-const plainTime = /^(\d{4}-\d\d-\d\d)(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d{1,3}0*)?)?(?:Z|[+-]\d\d:\d\d)(?:\[.+\])?)?$/
+const plainTime = /^(\d{4}-\d\d-\d\d)(?:[T ]\d\d:\d\d(?::\d\d(?:\.\d{1,3}0*)?)?(?:Z|[+-]\d\d:?\d\d)(?:\[.+\])?)?$/
 
 const isPlainTime = (text: string): boolean => {
   const day = plainTime.exec(text)?.[1]

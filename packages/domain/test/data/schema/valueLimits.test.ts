@@ -5,6 +5,7 @@ import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
 import { maxValueDepth } from "../../../src/core/commits/Limits.ts"
 import { depthTestOf } from "../../../src/data/schema/codec/valueLimits.ts"
+import * as JsonCodec from "../../../src/data/schema/json/JsonCodec.ts"
 import { Archive, DDoc, DJobs, DList, DMap, DQueue, DRef, DTopic, Store } from "../../../src/index.ts"
 import { jsonCodec } from "../../../src/work/workflows/stored/outcomes.ts"
 import { Entry } from "../../../src/work/workflows/stored/entries.ts"
@@ -66,9 +67,19 @@ test("every collection refuses a cyclic value", function* () {
     DJobs.make("jobs", { value }).add(cyclic),
     DRef.make("ref", { value, initial: 1 }).set(cyclic),
     DDoc.make("doc", { value: Schema.Struct({ value }), initial: { value: 1 } }).set({ value: cyclic }),
+    // The casts let a value of the wrong depth past the compiler.
     DMap.make("keys", { key: recursive(Schema.Array) as typeof Schema.Int, value }).set(cyclic as any, 1)
   ]
   for (const call of calls) expect(yield* limitOf(call)).toBe("maxValueDepth")
+})
+
+test("a job whose result is too deep is dead, and its worker continues", function* () {
+  const jobs = DJobs.make("deep", { value: Schema.Int, result: value })
+  const ids = [yield* jobs.add(maxValueDepth + 1, { maxAttempts: 1 }), yield* jobs.add(maxValueDepth)] as const
+  yield* Effect.forkChild(jobs.worker((depth) => Effect.succeed(nested(depth))))
+  expect(yield* jobs.awaitResult(ids[1])).toEqual(nested(maxValueDepth))
+  yield* Effect.flip(jobs.awaitResult(ids[0]))
+  expect(JSON.stringify(yield* jobs.list("dead"))).toContain("maxValueDepth")
 })
 
 test("a field that the Schema does not declare may be cyclic", function* () {
@@ -91,6 +102,16 @@ it("a Schema of bounded depth needs no walk", () => {
     why: Schema.Defect()
   })
   expect(depthTestOf(flat.ast)).toBeUndefined()
+})
+
+it("JSON of any depth can be sent, unless it is cyclic", () => {
+  const codec = JsonCodec.of(Schema.Unknown)
+  const deep = nested(10_000, (next) => [{ next }], new Date(0))
+  const read = Schema.decodeSync(codec)(Schema.encodeSync(codec)(deep))
+  expect(nested(10_000, ([{ next }]) => next, read)).toEqual(new Date(0))
+  const innermost: Array<unknown> = []
+  innermost.push(nested(1_000, (next) => [next], innermost))
+  expect(() => Schema.encodeSync(codec)(innermost)).toThrow("contains itself")
 })
 
 test("a workflow checks its values, and not the entries around them", function* () {
