@@ -307,7 +307,7 @@ it("a file that is not UTF-8 is refused, and one with a byte order mark, empty l
       yield* weft("export", "--output", file)
       const text = readFileSync(file, "utf8")
       writeFileSync(file, text.replace("Müller", "Möller"), "latin1")
-      expect((yield* weft("import", file, "--replace")).stderr).toContain("not UTF-8")
+      expect((yield* weft("import", file, "--replace")).errors).toContain("not UTF-8")
       const keys = Effect.provide(names.keys(), Store.layer(FileBackend.layer({ path })))
       expect(yield* keys).toEqual(["Müller"])
       writeFileSync(file, `\uFEFF\n${text.replace("Müller", "M\uFFFD")}`.replaceAll("\n", "\r\n"))
