@@ -73,7 +73,8 @@ const fieldsOf = (ast: SchemaAST.AST): ReadonlyArray<Field> => {
   }))
 }
 
-export const reader = <A>(schema: Schema.Codec<A, unknown>): Reader<A> => {
+/** If it `learns`, reading an input also observes it. Then ask `Notation.hasMisread` at the end. */
+export const reader = <A>(schema: Schema.Codec<A, unknown>, learns = false): Reader<A> => {
   const codec = JsonCodec.of(schema)
   const [converter, decode] = [converterOf(codec.ast), decoderOf(codec)]
   const plain = new Notation({ prefersPoint: true })
@@ -86,7 +87,7 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>): Reader<A> => {
     }
   }
   const toJson = (input: unknown, notation = plain): Result.Result<Schema.Json, Refusal> => {
-    const json = convert(input, notation, false)
+    const json = convert(input, notation, learns)
     return json instanceof Refusal ? Result.fail(json) : Result.succeed(json as Schema.Json)
   }
   const read = (input: unknown, notation = plain) => Result.flatMap(toJson(input, notation), decode)

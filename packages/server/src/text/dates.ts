@@ -30,8 +30,8 @@ const inOrder = (text: string, first: number, second: number, year: number, read
   const { isObserving, notation } = reading
   const shown = first > 12 === second > 12 ? undefined : first > 12 ? "dmy" : "mdy"
   if (isObserving && shown !== undefined) notation.dateOrders.add(shown)
-  const order = notation.given.dateOrder ?? shown ?? notation.dateOrders.unanimous
-  if (order === undefined && first !== second && first <= 12)
+  const order = notation.given.dateOrder ?? shown ?? (first === second ? "dmy" : notation.dateOrder())
+  if (order === undefined && first <= 12)
     return new Refusal("is ambiguous: the day or the month may be first. Write it like 2025-01-31", {
       text,
       option: "dateOrder"

@@ -69,6 +69,7 @@ it.each(
     "another letter case in the header": clean.replace(header, "ID,Name ,ZIP,Balance,Is Active,Joined,NOTE"),
     "a title": `Members, "all" of them,,,,,\n\n${clean}`,
     "a German spreadsheet": `\uFEFF${german.join("\r\n")}\r\n`,
+    "CRLF, also within a cell": clean.replaceAll("\n", "\r\n"),
     "sep=;": `sep=;\n${german.join("\n")}`,
     tabs: german.join("\r").replaceAll(/;(?! )/g, "\t"),
     "spaces after commas": clean.replaceAll(/,(?! )/g, ", "),
@@ -154,9 +155,20 @@ describe("problems", () => {
       /^Line 2, .*\nLine 3, column a: A quote is never closed/
     )
     expect(await refused(texts, 'key,a\n1,"open\n2,"x"\n')).toMatch(/^Line 2, column a: .*quote is not closed/)
+    expect(await refused(texts, `key,a\n1,x${",".repeat(30_000)}y`)).toMatch(/^Line 2: The row has 20000 cells or more/)
     expect(await refused(texts, "1,x\nkey,a\n2,y")).toMatch(/^Line 1: This row is above the header/)
     expect(await refused(texts, "1,x\n2,y", "--key", "id")).toMatch(/^Line 1: No line names the columns/)
-    expect(await refused(texts, "")).toContain("The file is empty")
+    expect(await refused(texts, "")).toContain("rows is empty")
+  })
+
+  it("include the mask of a secret, and a value that is too deep", async () => {
+    const { declare, refused } = loading()
+    const notes = DMap.make("notes", { key: Schema.String, value: Schema.Json })
+    await declare(notes, "", 0)
+    expect(await refused(notes, 'key,pin\na,"{""$weft"":""redacted""}"')).toMatch(/^Line 2, column pin: .*--reveal/)
+    expect(await refused(notes, '{"key":"a","pin":{"$weft":"redacted"}}')).toMatch(/^Line 1: .*--reveal/)
+    for (const depth of [257, 100_000])
+      expect(await refused(notes, `{"key":"a","value":${"[".repeat(depth)}${"]".repeat(depth)}}`)).toMatch(/^Line 1.*(deep|depth)/i)
   })
 
   it("include text that is not UTF-8", async () => {
@@ -228,6 +240,23 @@ describe("columns", () => {
       ["2", { a: " x " }]
     ])
   })
+})
+
+it("reads a quote within a cell as text, and a cell of many lines", async () => {
+  const { load, loaded } = await withTexts()
+  const long = 'a "line"\n'.repeat(20_000)
+  const content = `,key,a\n0,1,5" disk\n1,2,"${long.replaceAll('"', '""')}"\n2,3,""`
+  expect((await load(texts, `${content}\n4`)).errors).toMatch(/^Line 20005: /)
+  expect((await load(texts, content, "--dry-run")).errors).toContain("A column without a name is left out")
+  expect(await loaded(texts, content)).toEqual([["1", { a: '5" disk' }], ["2", { a: long }], ["3", { a: "" }]])
+})
+
+it("creates a store and a map for any JSON only if it is told to", async () => {
+  const { load, weft } = loading()
+  const content = '{"id":1,"value":2}\n{"id":2,"value":3,"":4}'
+  expect((await load({ name: "any" }, content, ...byId)).errors).toContain("There is no file")
+  await load({ name: "any" }, content, ...byId, "--create")
+  expect((await weft("range", "any", "--json")).printed).toBe('{"key":"1","value":{"value":2}}\n{"key":"2","value":{"":4,"value":3}}')
 })
 
 it("reads what `weft query --csv` writes", async () => {

@@ -1,9 +1,9 @@
 /**
  * Checks all rows of a file, and spools their entries.
  *
- * Any cell may show how its column writes numbers or dates, but parsing the file once more just for that would take a
- * third longer. So each batch is observed and then read. Only if a later batch shows something new, the earlier ones
- * may have been misread, and the check starts over at the end.
+ * Any cell may show how its column writes numbers or dates, but parsing the file once more just for that would take half
+ * as long again. So the rows are observed while they are read. Only if a late cell changes the meaning of an earlier
+ * one, the check starts over at the end.
  */
 import * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
@@ -44,15 +44,14 @@ export class Check {
   readonly counts: Counts = { added: 0, replaced: 0, unchanged: 0, kept: 0, changed: 0 }
   /** The columns for which the map has no field. */
   readonly leftOut = new Set<string>()
-  /** Whether a notation has learned something after rows were read with it. All results are void then. */
+  /** Whether a cell was read in a way that a later one has outdated. All results are void then. */
   isOutdated = false
   private readonly source: Source
   private readonly readers: Readers
   private readonly loader: Loader.Loader
   private readonly spool: Spool | undefined
   private readonly steps = new StepLimit(pageEntries)
-  /** What the notations knew when the first row was read. */
-  private known: string | undefined
+  private isFirstBatch = true
   /** Whether a problem may vanish when the rest of the file is observed. */
   private hasAmbiguity = false
 
@@ -75,9 +74,18 @@ export class Check {
   /** Returns whether to go on. */
   private readonly next = Effect.fnUntraced({ self: this }, function* (batch: ReadonlyArray<TextRow | Problem>) {
     if (batch.length === 0) return true
-    this.observe(batch)
-    if (this.isOutdated) return true
-    if (this.problems.length >= maxProblems) return this.hasAmbiguity
+    const { notations } = this.source
+    const isGivenUp = this.isOutdated || this.problems.length >= maxProblems
+    // Most files settle their notations in the first batch.
+    if (isGivenUp || this.isFirstBatch) for (const row of batch) this.observe(row)
+    if (this.isFirstBatch) for (const notation of notations) notation.forgetAnswers()
+    this.isFirstBatch = false
+    if (!isGivenUp) yield* this.checkBatch(batch)
+    this.isOutdated ||= notations.some(({ hasMisread }) => hasMisread)
+    return this.isOutdated || this.hasAmbiguity || this.problems.length < maxProblems
+  })
+
+  private readonly checkBatch = Effect.fnUntraced({ self: this }, function* (batch: ReadonlyArray<TextRow | Problem>) {
     const rows: Array<Row> = []
     for (const text of batch) {
       const decoded = "cause" in text ? undefined : this.decodeAsEffect(text)
@@ -88,30 +96,24 @@ export class Check {
     }
     for (let from = 0; from < rows.length;)
       from += yield* this.steps.run((limit) => this.checkInStore(rows.slice(from, from + limit)))
-    return true
   })
 
-  private observe(batch: ReadonlyArray<TextRow | Problem>): void {
-    const { key, value } = this.readers
-    const { notations } = this.source
-    for (const row of batch) {
-      if ("cause" in row || row.isAboveHeader) continue
-      key.observe(row.columns.keyOf(row.inputs), notations[0])
-      value.observe(row.columns.valueOf(row.inputs), notations[0])
-      for (const name of row.columns.leftOut) if (this.leftOut.size < maxProblems) this.leftOut.add(name)
-    }
-    const known = JSON.stringify(notations)
-    this.isOutdated ||= known !== (this.known ??= known)
+  private observe(row: TextRow | Problem): void {
+    if ("cause" in row || row.isAboveHeader) return
+    const [notation] = this.source.notations
+    this.readers.key.observe(row.columns.keyOf(row.inputs), notation)
+    this.readers.value.observe(row.columns.valueOf(row.inputs), notation)
   }
 
   private read(text: TextRow, decoded?: Result.Result<unknown, Refusal>): Row | Problem {
     const { columns, inputs, line } = text
-    const [notation] = this.source.notations
+    const notation = this.source.notations[0]
+    for (const name of columns.leftOut) if (this.leftOut.size < maxProblems) this.leftOut.add(name)
+    const value = decoded ?? this.readers.value.read(columns.valueOf(inputs), notation)
     if (columns.hasBlankKey(inputs)) return { line, column: columns.ofKey(), cause: "The key is empty" }
     const key = this.readers.key.read(columns.keyOf(inputs), notation)
     if (Result.isFailure(key))
       return { line, column: columns.ofKey(key.failure.path), cause: this.causeOf(key.failure) }
-    const value = decoded ?? this.readers.value.read(columns.valueOf(inputs), notation)
     if (Result.isSuccess(value)) return { line, key: key.success, value: value.success, text }
     const { column, rest } = columns.ofValue(value.failure.path)
     return { line, column, cause: (rest.length === 0 ? "" : `${rest.join(".")}: `) + this.causeOf(value.failure) }

@@ -3,6 +3,7 @@
  * object count as the columns of its line. Pure.
  */
 import * as Result from "effect/Result"
+import { maxValueDepth } from "@weft/domain/core/commits/Limits"
 import type { Path } from "../../text/Refusal.ts"
 import { Cell, type Reader } from "../../text/TypedText.ts"
 import { quoted } from "./Problem.ts"
@@ -10,6 +11,8 @@ import { quoted } from "./Problem.ts"
 /** What the map and the options say about columns. */
 export interface Wanted {
   readonly value: Reader<unknown>
+  /** Whether all rows have the same columns. */
+  readonly isTable: boolean
   /** The columns of the key. Empty: those that `weft query` writes. */
   readonly key: ReadonlyArray<string>
   readonly ignore: ReadonlyArray<string>
@@ -87,30 +90,29 @@ export class Columns {
 
   /** Returns what is missing. */
   private assignValue(known: ReadonlyArray<string>): string | undefined {
-    const { ignore, rename, value } = this.wanted
+    const { ignore, isTable, key, rename, value } = this.wanted
     const renamed = rename.map(([column]) => column)
     const others: Array<readonly [number, string]> = []
     for (const [at, column] of this.names.entries()) {
-      if (column === "" || indexIn(ignore, column) !== -1) continue
+      if ((isTable && column === "") || indexIn(ignore, column) !== -1) continue
       const name = rename[indexIn(renamed, column)]?.[1] ?? column
-      const [first, ...rest] = indexIn(known, name) === -1 ? name.split(".") : [name]
+      const [first, ...rest] = indexIn(known, name) === -1 ? name.split(".", maxValueDepth + 1) : [name]
       const field = known[indexIn(known, first!)]
       if (field !== undefined) this.assign(at, [field, ...rest])
       else if (!this.key.includes(at)) others.push([at, name])
     }
     this.matches += this.paths.size
     const takesAnyName = known.length === 0 ? this.accepts([], {}) : this.accepts(["\0"], new Cell("1"))
-    const named = others.find(([, name]) => folded(name) === "value")
-    if (
-      this.paths.size === 0 &&
-      others.length === 1 &&
-      (named !== undefined || (known.length === 0 && !takesAnyName))
-    ) {
+    const needsOneColumn = known.length === 0 && !takesAnyName
+    // In other lines of the same file, `value` may be one name among several.
+    const mayBeField = takesAnyName && !isTable && key.length > 0
+    const isNamedValue = !mayBeField && others.some(([, name]) => folded(name) === "value")
+    if (this.paths.size === 0 && others.length === 1 && (isNamedValue || needsOneColumn)) {
       this.whole = others[0]![0]
       this.paths.set(this.whole, [])
       return undefined
     }
-    if (known.length === 0 && !takesAnyName)
+    if (needsOneColumn)
       return "The values of the map have no fields, so it takes one column besides the key. Leave out others with --ignore"
     for (const [at, name] of others) takesAnyName ? this.assign(at, [name]) : this.leftOut.push(this.names[at]!)
     const absent = value.fields.filter(({ name }) => !this.fields.has(name))

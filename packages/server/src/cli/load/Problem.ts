@@ -12,6 +12,8 @@ export interface Problem {
 /** A problem after which the rest of the file can't be read. */
 export class Unreadable extends Data.TaggedError("Unreadable")<{ readonly problem: Problem }> {}
 
+export const masked = "It has a mask in place of a secret. Write the file with --reveal"
+
 export const describe = ({ cause, column, line }: Problem): string =>
   `Line ${line}${column === undefined ? "" : `, column ${column}`}: ${cause}.`
 

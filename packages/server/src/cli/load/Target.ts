@@ -3,13 +3,14 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
-import type * as Schema from "effect/Schema"
-import type { DMap } from "@weft/domain"
+import * as Schema from "effect/Schema"
+import { DMap } from "@weft/domain"
 import * as Catalog from "@weft/domain/Catalog"
 import { Description } from "@weft/domain/internal"
 import { open } from "../collections.ts"
 import { refuse } from "../common.ts"
 import { loadModule } from "../servers/userModule.ts"
+import type { Flags } from "./flags.ts"
 
 export interface Target {
   readonly map: DMap.DMap<any, any, any>
@@ -25,11 +26,15 @@ const targetOf = (map: unknown, services: Target["services"]): Target => {
   return { map, key, value, services } as Target
 }
 
-const fromCatalog = Effect.fnUntraced(function* (name: string) {
-  const useModule = (why: string) =>
-    refuse(`${why}. Nothing was written. Add --module FILE, where FILE exports the map ${JSON.stringify(name)}.`)
+const fromCatalog = Effect.fnUntraced(function* (name: string, create: boolean) {
+  const useModule = (why: string, orElse = "") =>
+    refuse(`${why}. Nothing was written. Add --module FILE, where FILE exports the map ${JSON.stringify(name)}.${orElse}`)
   const found = Option.getOrUndefined(yield* Catalog.get(name))
-  if (found === undefined) return yield* useModule(`${JSON.stringify(name)} is not in this store yet`)
+  // Weft's own maps have their own Schemas.
+  if (found === undefined && create && !name.startsWith("weft."))
+    return targetOf(DMap.make(name, { key: Schema.String, value: Schema.Json }), Context.empty())
+  if (found === undefined)
+    return yield* useModule(`${JSON.stringify(name)} is not in this store yet`, " For a map without a Schema, add --create.")
   if (found.kind === "unreadable" && found.storedKind === "DMap")
     return yield* useModule(`Only its application can read the map: ${found.reason}`)
   const { handle, readOnly } = yield* open(name, "DMap")
@@ -45,6 +50,6 @@ const fromModule = Effect.fnUntraced(function* (name: string, file: string) {
   return yield* refuse(`${file} exports no map named ${JSON.stringify(name)}. Nothing was written.${others}`)
 })
 
-export const openTarget = Effect.fnUntraced(function* (name: string, module: Option.Option<string>) {
-  return Option.isSome(module) ? yield* fromModule(name, module.value) : yield* fromCatalog(name)
+export const openTarget = Effect.fnUntraced(function* ({ create, module, name }: Flags) {
+  return Option.isSome(module) ? yield* fromModule(name, module.value) : yield* fromCatalog(name, create)
 })

@@ -1,14 +1,16 @@
-/** Reads a table as spreadsheets and databases write it. Only this file and those that it imports load the parser. */
+/** Reads a table as spreadsheets and databases write it. */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Limits } from "@weft/domain/core/commits/Limits"
+import { maskText } from "@weft/domain/core/values/Secrets"
 import { Cell, type Conventions, Notation } from "../../text/TypedText.ts"
 import type { Input } from "../input.ts"
+import { formulaStart } from "../query/formats.ts"
 import type { Wanted } from "./Columns.ts"
 import { findHeader, type Header, maxHeadLength } from "./csvHeader.ts"
-import { type CsvRecord, recordsOf } from "./csvRecords.ts"
+import { type CsvRecord, maxCells, recordsOf } from "./csvRecords.ts"
 import { type Block, blocksOf, countLineEnds } from "./lines.ts"
-import { type Problem, quoted } from "./Problem.ts"
+import { masked, type Problem, quoted } from "./Problem.ts"
 import type { Source, TextRow } from "./Source.ts"
 
 export interface Options extends Conventions {
@@ -16,8 +18,6 @@ export interface Options extends Conventions {
   /** What becomes of the `'` with which `weft query --csv` keeps a spreadsheet from running a text as a formula. */
   readonly apostrophes: "keep" | "remove" | undefined
 }
-
-const escapedFormula = /^'+\s*[=+\-@\t\r]/
 
 const isEmpty = (cell: string | null): boolean => cell === null || cell.trim() === ""
 
@@ -50,7 +50,7 @@ class Table {
     return above.flatMap((cells, i) =>
       cells.length < this.width || 2 * cells.filter((cell) => cell !== "").length <= this.width
         ? []
-        : { line: i + 1, columns, inputs: cells.map((cell) => new Cell(cell)), isAboveHeader: true as const }
+        : { line: i + 1, columns, inputs: cells.map((cell) => new Cell(cell, new Notation(this.options))), isAboveHeader: true as const }
     )
   }
 
@@ -58,13 +58,16 @@ class Table {
   rowOf(record: CsvRecord): TextRow | Problem | undefined {
     const { cells, line } = record
     const { columns } = this.header
-    if (cells.every(isEmpty) || columns.names.every((name, i) => name === cells[i]?.trim())) return undefined
+    if (cells.length < maxCells && cells.every(isEmpty)) return undefined
+    if (columns.names.every((name, i) => name === cells[i]?.trim())) return undefined
     const misfit = this.misfit(record)
     if (misfit !== undefined) return { line, cause: misfit }
     const inputs: Array<unknown> = []
     for (let at = 0; at < this.width; at++) {
       let text = cells[at] as string | null
-      if (text !== null && text[0] === "'" && escapedFormula.test(text)) {
+      if (text?.includes(maskText) === true) return { line, column: columns.names[at], cause: masked }
+      if (text && columns.names[at] === "" && !columns.leftOut.includes("")) columns.leftOut.push("")
+      if (text !== null && text[0] === "'" && formulaStart.test(text.slice(1))) {
         if (this.options.apostrophes === undefined) return this.ambiguous(line, at)
         if (this.options.apostrophes === "remove") text = text.slice(1)
       }
@@ -76,6 +79,7 @@ class Table {
   private misfit(record: CsvRecord): string | undefined {
     const { length } = record.cells
     const advice = `A cell that has a ${quoted(this.header.delimiter)} needs quotes`
+    if (length === maxCells) return `The row has ${maxCells} cells or more`
     if (length < this.width) return `The row has ${length} cells, but the header has ${this.width}`
     if (length > this.width && !record.cells.slice(this.width).every(isEmpty))
       return `The row has ${length} cells, but the header names ${this.width}. ${advice}`
@@ -110,12 +114,7 @@ export const csv = Effect.fnUntraced(function* (input: Input, wanted: Wanted, op
   const { columns, delimiter } = header
   const blocks = from(header.line, blocksOf(input.text, limits))
   // `weft query` and PostgreSQL write NULL as an empty cell, and an empty string as `""`.
-  const emptyString = /(?:^|[,;\t|])""(?:$|[,;\t|])/m
-  const marksEmptyStrings =
-    !header.isQuoted &&
-    columns.names.some((_, at) => columns.hasEmptyString(at)) &&
-    (yield* Stream.runHead(Stream.filter(blocks, ({ text }) => text.includes('""') && emptyString.test(text))))._tag ===
-      "Some"
+  const marksEmptyStrings = !header.isQuoted && columns.names.some((_, at) => columns.hasEmptyString(at))
   const notations = columns.names.map(() => new Notation({ ...options, prefersPoint: delimiter === "," }))
   const records = recordsOf(
     blocks,

@@ -1,8 +1,7 @@
 /** Finds the header of a table: the first line that names the columns of the map, with the delimiter that makes it so. */
-import { parse } from "csv-parse/sync"
 import * as Result from "effect/Result"
 import { Columns, type Wanted } from "./Columns.ts"
-import { optionsOf } from "./csvRecords.ts"
+import { parseRecords } from "./csvRecords.ts"
 import { lineEnd } from "./lines.ts"
 import { Unreadable } from "./Problem.ts"
 
@@ -21,10 +20,10 @@ const maxTitleLines = 100
 /** The header and the lines above it must end within so many characters. */
 export const maxHeadLength = 256 * 1024
 
-const cellsOf = (text: string, delimiter: string): ReadonlyArray<string> =>
-  Result.getOrUndefined(
-    Result.try(() => parse(text, optionsOf({ delimiter, trims: true, marksEmptyStrings: false }))[0])
-  ) ?? []
+const cellsOf = (text: string, delimiter: string): ReadonlyArray<string> => {
+  const [cells = []] = Result.getOrElse(parseRecords(text, { delimiter, trims: true, marksEmptyStrings: false }), () => [])
+  return cells.map((cell) => cell ?? "")
+}
 
 /** Of equally good readings, that with the most columns has the right delimiter. */
 const isBetter = ({ columns: a }: Header, { columns: b }: Header): boolean =>
@@ -50,7 +49,7 @@ export const findHeader = (head: string, wanted: Wanted): Result.Result<Header, 
       return Result.succeed({ ...best, above: lines.slice(0, i).map((each) => cellsOf(each, best.delimiter)) })
     if (closest === undefined || isBetter(best, closest)) closest = best
   }
-  if (closest === undefined) return fail(1, "The file is empty")
+  if (closest === undefined) return fail(1, `The first ${maxTitleLines} lines have no header`)
   const { lacks, matches } = closest.columns
   return fail(closest.line, matches === 0 ? `No line names the columns. ${lacks}` : lacks!)
 }

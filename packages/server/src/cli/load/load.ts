@@ -12,6 +12,6 @@ export const load = Command.make(
       return yield* refuse("--overwrite and --keep-existing contradict each other. Nothing was written.")
     // Other commands need not load the parser.
     const { run } = yield* Effect.promise(() => import("./run.ts"))
-    yield* showStoreError(onStore(given, run(given)))
+    yield* showStoreError(onStore({ ...given, create: given.create && !given.dryRun }, run(given)))
   })
 ).pipe(Command.withDescription("Loads CSV or JSON Lines into a map, after it has checked all rows"))

@@ -37,21 +37,25 @@ const readersOf = ({ key, map, value }: Target, { decoded }: Flags): Readers => 
   const sideOf = (schema: Target["key"]) => (decoded ? Schema.toType(schema) : schema)
   const mayWait = !decoded && Description.of(map)!.base.codec!.isTransformed
   return {
-    key: TypedText.reader(sideOf(key)),
-    value: TypedText.reader(sideOf(value)),
+    key: TypedText.reader(sideOf(key), true),
+    value: TypedText.reader(sideOf(value), true),
     decode: mayWait ? decoderOf(JsonCodec.of(value)) : undefined
   }
 }
 
-const formatOf = Effect.fnUntraced(function* ({ name, text }: Input) {
-  if (/\.[ct]sv$/i.test(name)) return "csv"
+const formatOf = Effect.fnUntraced(function* ({ name, text }: Input, given: Flags["format"]) {
   const start = yield* Stream.runHead(Stream.filter(text, (part) => part.trim() !== ""))
-  return /\.(?:nd)?jsonl?$/i.test(name) || Option.exists(start, (part) => /^\s*[{[]/.test(part)) ? "jsonl" : "csv"
+  if (Option.isNone(start)) return yield* refuse(`${name} is empty. Nothing was written.`)
+  if (Option.isSome(given)) return given.value
+  if (/\.[ct]sv$/i.test(name)) return "csv"
+  return /\.(?:nd)?jsonl?$/i.test(name) || /^\s*[{[]/.test(start.value) ? "jsonl" : "csv"
 })
 
 const sourceOf = Effect.fnUntraced(function* (input: Input, { value }: Readers, flags: Flags, limits: Limits) {
+  const format = yield* formatOf(input, flags.format)
   const wanted: Wanted = {
     value,
+    isTable: format === "csv",
     key: flags.key.flatMap((names) => names.split(",")),
     ignore: flags.ignore.flatMap((names) => [names, ...names.split(",")]),
     rename: flags.rename
@@ -61,7 +65,6 @@ const sourceOf = Effect.fnUntraced(function* (input: Input, { value }: Readers, 
     dateOrder: Option.getOrUndefined(flags.dateOrder),
     timeZone: Option.getOrUndefined(flags.timeZone)
   }
-  const format = Option.isSome(flags.format) ? flags.format.value : yield* formatOf(input)
   if (format === "jsonl") return jsonLines(input, wanted, conventions, limits)
   const options = {
     ...conventions,
@@ -127,7 +130,7 @@ const prepare = Effect.fnUntraced(
 const loadInto = Effect.fnUntraced(function* (target: Target, flags: Flags) {
   const { check, loader, spool } = yield* prepare(target, flags)
   for (const name of check.leftOut)
-    yield* Console.error(`The column ${quoted(name)} is left out: the map has no such field.`)
+    yield* Console.error(`${name === "" ? "A column without a name" : `The column ${quoted(name)}`} is left out: the map has no such field.`)
   if (spool === undefined)
     return yield* Effect.andThen(
       printCounts(flags, check.counts),
@@ -147,7 +150,7 @@ const loadInto = Effect.fnUntraced(function* (target: Target, flags: Flags) {
 })
 
 export const run = Effect.fnUntraced(function* (flags: Flags) {
-  const target = yield* openTarget(flags.name, flags.module)
+  const target = yield* openTarget(flags)
   // The cast is a claim that `loadModule` can't check: the module's Layer has the services of its Schemas.
   yield* Effect.provideContext(loadInto(target, flags), target.services) as Effect.Effect<
     void,

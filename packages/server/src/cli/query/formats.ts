@@ -82,7 +82,7 @@ export const asJson: Format = (headings) => {
 }
 
 /** A spreadsheet runs a field that begins like this as a formula, even if it is quoted. */
-const formulaStart = /^(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/
+export const formulaStart = /^(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/
 
 const isText = (cell: Cell, isJson: boolean): boolean =>
   cell instanceof Uint8Array || (typeof cell === "string" && !(isJson && /^-[\d.]+(?:e[+-]?\d+)?$/i.test(cell)))
@@ -92,8 +92,9 @@ const csvOf = (cell: Cell, isJson: boolean): string => {
   if (cell === null) return ""
   const plain = plainText(cell)
   const text = isText(cell, isJson) && formulaStart.test(plain) ? `'${plain}` : plain
-  // Some spreadsheets also split at semicolons and tabs, and a formula could follow.
-  return /^$|[",;\t\r\n]/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
+  // Some spreadsheets also split at semicolons and tabs, and a formula could follow. Many readers trim a field
+  // without quotes.
+  return /^$|[",;\t\r\n]|^\s|\s$/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
 }
 
 export const asCsv: Format = (headings) => {
