@@ -93,6 +93,8 @@ const takingLong = [
   "packages/server/test/auth/safety.test.ts",
   "packages/server/test/auth/security.test.ts",
   "packages/server/test/auth/withAuditLog.test.ts",
+  "packages/server/test/cli/loadFiles.test.ts",
+  "packages/server/test/cli/loadStore.test.ts",
   "packages/server/test/cli/query.test.ts",
   "packages/server/test/cli/queryGuards.test.ts",
   "packages/server/test/cli/queryOlderSchemas.test.ts",

@@ -168,7 +168,9 @@ describe("problems", () => {
     expect(await refused(notes, 'key,pin\na,"{""$weft"":""redacted""}"')).toMatch(/^Line 2, column pin: .*--reveal/)
     expect(await refused(notes, '{"key":"a","pin":{"$weft":"redacted"}}')).toMatch(/^Line 1: .*--reveal/)
     for (const depth of [257, 100_000])
-      expect(await refused(notes, `{"key":"a","value":${"[".repeat(depth)}${"]".repeat(depth)}}`)).toMatch(/^Line 1.*(deep|depth)/i)
+      expect(await refused(notes, `{"key":"a","value":${"[".repeat(depth)}${"]".repeat(depth)}}`)).toMatch(
+        /^Line 1.*(deep|depth)/i
+      )
   })
 
   it("include text that is not UTF-8", async () => {
@@ -248,7 +250,11 @@ it("reads a quote within a cell as text, and a cell of many lines", async () => 
   const content = `,key,a\n0,1,5" disk\n1,2,"${long.replaceAll('"', '""')}"\n2,3,""`
   expect((await load(texts, `${content}\n4`)).errors).toMatch(/^Line 20005: /)
   expect((await load(texts, content, "--dry-run")).errors).toContain("A column without a name is left out")
-  expect(await loaded(texts, content)).toEqual([["1", { a: '5" disk' }], ["2", { a: long }], ["3", { a: "" }]])
+  expect(await loaded(texts, content)).toEqual([
+    ["1", { a: '5" disk' }],
+    ["2", { a: long }],
+    ["3", { a: "" }]
+  ])
 })
 
 it("creates a store and a map for any JSON only if it is told to", async () => {
@@ -256,7 +262,9 @@ it("creates a store and a map for any JSON only if it is told to", async () => {
   const content = '{"id":1,"value":2}\n{"id":2,"value":3,"":4}'
   expect((await load({ name: "any" }, content, ...byId)).errors).toContain("There is no file")
   await load({ name: "any" }, content, ...byId, "--create")
-  expect((await weft("range", "any", "--json")).printed).toBe('{"key":"1","value":{"value":2}}\n{"key":"2","value":{"":4,"value":3}}')
+  expect((await weft("range", "any", "--json")).printed).toBe(
+    '{"key":"1","value":{"value":2}}\n{"key":"2","value":{"value":3,"":4}}'
+  )
 })
 
 it("reads what `weft query --csv` writes", async () => {

@@ -12,6 +12,9 @@ export interface Problem {
 /** A problem after which the rest of the file can't be read. */
 export class Unreadable extends Data.TaggedError("Unreadable")<{ readonly problem: Problem }> {}
 
+/** What commands print for a secret, also within a JSON string. */
+export const mask = /\$weft\\*"\s*:\s*\\*"redacted/
+
 export const masked = "It has a mask in place of a secret. Write the file with --reveal"
 
 export const describe = ({ cause, column, line }: Problem): string =>

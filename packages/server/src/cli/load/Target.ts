@@ -28,13 +28,18 @@ const targetOf = (map: unknown, services: Target["services"]): Target => {
 
 const fromCatalog = Effect.fnUntraced(function* (name: string, create: boolean) {
   const useModule = (why: string, orElse = "") =>
-    refuse(`${why}. Nothing was written. Add --module FILE, where FILE exports the map ${JSON.stringify(name)}.${orElse}`)
+    refuse(
+      `${why}. Nothing was written. Add --module FILE, where FILE exports the map ${JSON.stringify(name)}.${orElse}`
+    )
   const found = Option.getOrUndefined(yield* Catalog.get(name))
   // Weft's own maps have their own Schemas.
   if (found === undefined && create && !name.startsWith("weft."))
     return targetOf(DMap.make(name, { key: Schema.String, value: Schema.Json }), Context.empty())
   if (found === undefined)
-    return yield* useModule(`${JSON.stringify(name)} is not in this store yet`, " For a map without a Schema, add --create.")
+    return yield* useModule(
+      `${JSON.stringify(name)} is not in this store yet`,
+      " For a map without a Schema, add --create."
+    )
   if (found.kind === "unreadable" && found.storedKind === "DMap")
     return yield* useModule(`Only its application can read the map: ${found.reason}`)
   const { handle, readOnly } = yield* open(name, "DMap")

@@ -2,7 +2,6 @@
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import { maskText } from "@weft/domain/core/values/Secrets"
 import { Cell, type Conventions, Notation } from "../../text/TypedText.ts"
 import type { Input } from "../input.ts"
 import { formulaStart } from "../query/formats.ts"
@@ -10,7 +9,7 @@ import type { Wanted } from "./Columns.ts"
 import { findHeader, type Header, maxHeadLength } from "./csvHeader.ts"
 import { type CsvRecord, maxCells, recordsOf } from "./csvRecords.ts"
 import { type Block, blocksOf, countLineEnds } from "./lines.ts"
-import { masked, type Problem, quoted } from "./Problem.ts"
+import { mask, masked, type Problem, quoted } from "./Problem.ts"
 import type { Source, TextRow } from "./Source.ts"
 
 export interface Options extends Conventions {
@@ -50,7 +49,12 @@ class Table {
     return above.flatMap((cells, i) =>
       cells.length < this.width || 2 * cells.filter((cell) => cell !== "").length <= this.width
         ? []
-        : { line: i + 1, columns, inputs: cells.map((cell) => new Cell(cell, new Notation(this.options))), isAboveHeader: true as const }
+        : {
+            line: i + 1,
+            columns,
+            inputs: cells.map((cell) => new Cell(cell, new Notation(this.options))),
+            isAboveHeader: true as const
+          }
     )
   }
 
@@ -65,7 +69,7 @@ class Table {
     const inputs: Array<unknown> = []
     for (let at = 0; at < this.width; at++) {
       let text = cells[at] as string | null
-      if (text?.includes(maskText) === true) return { line, column: columns.names[at], cause: masked }
+      if (text !== null && mask.test(text)) return { line, column: columns.names[at], cause: masked }
       if (text && columns.names[at] === "" && !columns.leftOut.includes("")) columns.leftOut.push("")
       if (text !== null && text[0] === "'" && formulaStart.test(text.slice(1))) {
         if (this.options.apostrophes === undefined) return this.ambiguous(line, at)

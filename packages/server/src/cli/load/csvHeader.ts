@@ -21,7 +21,10 @@ const maxTitleLines = 100
 export const maxHeadLength = 256 * 1024
 
 const cellsOf = (text: string, delimiter: string): ReadonlyArray<string> => {
-  const [cells = []] = Result.getOrElse(parseRecords(text, { delimiter, trims: true, marksEmptyStrings: false }), () => [])
+  const [cells = []] = Result.getOrElse(
+    parseRecords(text, { delimiter, trims: true, marksEmptyStrings: false }),
+    () => []
+  )
   return cells.map((cell) => cell ?? "")
 }
 

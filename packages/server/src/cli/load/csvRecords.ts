@@ -89,7 +89,7 @@ class Cutter {
     let isQuoted = this.open !== undefined
     let hasQuotes = isQuoted
     let start = 0
-    for (let at = 0; start < text.length; ) {
+    for (let at = 0; start < text.length;) {
       special.lastIndex = at
       const found = isQuoted ? text.indexOf('"', at) : special.test(text) ? special.lastIndex - 1 : text.length
       if (found === -1) break
@@ -132,7 +132,10 @@ export const recordsOf = <E>(
     if (Result.isFailure(parsed)) {
       const bad = quoted[Number(parsed.failure["records"])]!
       const problem = { line: bad.line, column: names[Number(parsed.failure["index"])], cause: causeOf(parsed.failure) }
-      return Stream.concat(read(records.slice(0, records.indexOf(bad)), lineEnd), Stream.fail(new Unreadable({ problem })))
+      return Stream.concat(
+        read(records.slice(0, records.indexOf(bad)), lineEnd),
+        Stream.fail(new Unreadable({ problem }))
+      )
     }
     let next = 0
     return Stream.succeed(

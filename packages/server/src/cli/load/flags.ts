@@ -18,7 +18,10 @@ export const flags = {
     Flag.String("module").pipe(Flag.withMetavar("file")),
     "A module that exports the map. Needed if the map is new, or its Schema or a unique index has code"
   ),
-  create: toggle("create", "Creates the store and the map if they do not exist. Without --module, keys are strings and values JSON"),
+  create: toggle(
+    "create",
+    "Creates the store and the map if they do not exist. Without --module, keys are strings and values JSON"
+  ),
   dryRun: toggle("dry-run", "Only checks the file and the store. A load does that first, too"),
   overwrite: toggle("overwrite", "Replaces entries that have another value"),
   keepExisting: toggle("keep-existing", "Skips rows whose key the map has"),

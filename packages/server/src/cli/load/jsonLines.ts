@@ -2,13 +2,12 @@
 /// <reference lib="es2026.collection" />
 import * as Stream from "effect/Stream"
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import { hasMask } from "@weft/domain/core/values/Secrets"
 import { isObject } from "../../text/input.ts"
 import { type Conventions, Notation, parseJson, type Refusal } from "../../text/TypedText.ts"
 import type { Input } from "../input.ts"
 import { Columns, type Wanted } from "./Columns.ts"
 import { blocksOf, lineEnd } from "./lines.ts"
-import { masked, type Problem } from "./Problem.ts"
+import { mask, masked, type Problem } from "./Problem.ts"
 import type { Source, TextRow } from "./Source.ts"
 
 /** The lines of a file usually have few different lists of names. */
@@ -27,7 +26,7 @@ export const jsonLines = (input: Input, wanted: Wanted, conventions: Conventions
       return { line, cause: "It is no JSON object. Each line must have one. `jq -c '.[]'` converts an array" }
     const json = parseJson(text)
     if (!isObject(json)) return { line, cause: (json as Refusal).cause }
-    if (text.includes('"redacted"') && hasMask(json)) return { line, cause: masked }
+    if (mask.test(text)) return { line, cause: masked }
     const columns = columnsOf(Object.keys(json))
     const cause = columns.lacks ?? columns.conflict
     return cause === undefined ? { line, columns, inputs: Object.values(json) } : { line, cause }

@@ -130,7 +130,9 @@ const prepare = Effect.fnUntraced(
 const loadInto = Effect.fnUntraced(function* (target: Target, flags: Flags) {
   const { check, loader, spool } = yield* prepare(target, flags)
   for (const name of check.leftOut)
-    yield* Console.error(`${name === "" ? "A column without a name" : `The column ${quoted(name)}`} is left out: the map has no such field.`)
+    yield* Console.error(
+      `${name === "" ? "A column without a name" : `The column ${quoted(name)}`} is left out: the map has no such field.`
+    )
   if (spool === undefined)
     return yield* Effect.andThen(
       printCounts(flags, check.counts),
