@@ -29,6 +29,8 @@ export interface Input {
   readonly text: Stream.Stream<string, InputError>
 }
 
+/** Each read costs two calls of the thread pool. Smaller chunks let their rows die young. */
+const readBytes = 1024 * 1024
 const chunkBytes = 64 * 1024
 
 /** Opens an empty file that has no name. So nobody else can read it, and even a killed process leaves nothing behind. */
@@ -73,19 +75,27 @@ const decode = (name: string, bytes: Stream.Stream<Uint8Array, InputError>): Str
     )
   })
 
+const inChunks = (bytes: Uint8Array): Stream.Stream<Uint8Array> =>
+  Stream.fromIterable(
+    Array.from({ length: Math.ceil(bytes.length / chunkBytes) }, (_, i) =>
+      bytes.subarray(i * chunkBytes, (i + 1) * chunkBytes)
+    ),
+    { chunkSize: 1 }
+  )
+
 const open = Effect.fnUntraced(function* (path: string, name: string) {
   const file = yield* openOrSpool(path)
   const info = yield* file.stat
   const chunkAt = Effect.fnUntraced(
     function* (offset: number) {
-      const chunk = yield* file.readAlloc(chunkBytes, { position: BigInt(offset) })
+      const chunk = yield* file.readAlloc(readBytes, { position: BigInt(offset) })
       if (stampOf(yield* file.stat) !== stampOf(info))
         return yield* new InputError({ message: `${name} has changed while it was read` })
       return Option.isSome(chunk) ? ([chunk.value, offset + chunk.value.length] as const) : undefined
     },
     Effect.catchTag("PlatformError", (error) => Effect.fail(unreadable(name, error)))
   )
-  const bytes = (offset = 0) => Stream.unfold(offset, chunkAt)
+  const bytes = (offset = 0) => Stream.flatMap(Stream.unfold(offset, chunkAt), inChunks)
   return { name, size: Number(info.size), bytes, text: decode(name, bytes()) } satisfies Input
 })
 

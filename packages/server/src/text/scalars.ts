@@ -50,10 +50,11 @@ const number = (isWhole: boolean): Convert =>
   scalar(
     "a number",
     (text, reading) => {
-      if (specialNumbers.has(text)) return text
+      if (text === "-0") return text
       const decimal = readDecimal(text, isWhole, reading)
+      if (decimal instanceof Refusal) return specialNumbers.has(text) ? text : decimal
       // A spreadsheet shows a small negative number as -0.00.
-      return decimal instanceof Refusal ? decimal : toNumber(decimal, isWhole) || 0
+      return toNumber(decimal, isWhole) || 0
     },
     (input) => {
       if (input instanceof LongNumber) return toNumber(input.text, isWhole)

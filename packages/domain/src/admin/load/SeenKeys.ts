@@ -3,8 +3,11 @@
  * about 32 bytes for each key, outside the heap.
  */
 import type { Key } from "../../core/keys/Key.ts"
-import { murmur3 } from "../../core/keys/murmur3.ts"
-import { longHashOf } from "../../data/collections/map/checks/dryBuild.ts"
+
+const mix = (hash: number, factor: number): number => {
+  const product = Math.imul(hash, factor)
+  return product ^ (product >>> 15)
+}
 
 /** A hash table with linear probing. The line 0 marks a free slot. */
 export class SeenKeys {
@@ -16,7 +19,17 @@ export class SeenKeys {
   /** Records the line of a key, unless an earlier line has it. Returns that line. */
   add(key: Key, line: number): number | undefined {
     if (this.size > this.lines.length * 0.75) this.grow()
-    return this.put(longHashOf(key), murmur3(`.${key}`) | 0, line)
+    // Three multiplicative hashes in one pass. `murmur3` would encode the key for each.
+    let a = key.length
+    let b = a
+    let c = a
+    for (let i = 0; i < key.length; i++) {
+      const byte = key.charCodeAt(i)
+      a = mix(a ^ byte, 0x85ebca6b)
+      b = mix(b ^ byte, 0xc2b2ae35)
+      c = mix(c ^ byte, 0x9e3779b1)
+    }
+    return this.put((a >>> 0) * 2 ** 20 + (b >>> 12), mix(c, 0x85ebca6b), line)
   }
 
   private put(hash: number, secondHash: number, line: number): number | undefined {
