@@ -101,6 +101,21 @@ describe.each(sides)("a worker %s", (side) => {
     expect([site.seen.slice(4), yield* site.run(dead)]).toEqual([["-1#1", "-1#2"], [[-1, 2, crashed]]])
   })
 
+  test("makes no dead letter once it has lost its lock", function* (site) {
+    const first = site.replica(side, () => Effect.delay(Effect.fail("no"), "2 seconds"), { retry: Schedule.recurs(0) })
+    yield* site.after(site.publish(1))
+    site.replica(side, () => Effect.never, { grace: 0 })
+    yield* site.after(
+      Effect.sync(() => first.host.pause()),
+      "15 seconds"
+    )
+    yield* site.after(
+      Effect.sync(() => first.host.wake()),
+      "3 seconds"
+    )
+    expect([site.seen, yield* site.run(dead)]).toEqual([["1#1", "1#2"], []])
+  })
+
   test("counts no graceful stop", function* (site) {
     const hangs: Act = (_, deliveries) => (deliveries === 1 && site.seen.length > 1 ? Effect.fail("no") : Effect.never)
     yield* site.publish(1)
