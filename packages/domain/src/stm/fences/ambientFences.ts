@@ -128,6 +128,7 @@ const isHeld = (fence: Fence): boolean => !fence.isReleased() && !fence.wasLost(
 export const ambientFencesOf = (fiber: AnyFiber): ReadonlyArray<Fence> => (mayHaveAny() ? findAmbient(fiber) : none)
 
 const findAmbient = (fiber: AnyFiber): ReadonlyArray<Fence> => {
+  if (fiber.getRef(LastIgnored) === state.lastNumber) return none
   const explicit = fencesIn(fiber.context)
   const found = [...new Set(applyingTo(fiber))].filter((fence) => !explicit.includes(fence)).reverse()
   const all = [...explicit, ...found]

@@ -94,8 +94,14 @@ const keptQueues = sharedByCopies("keptRequests", () => new WeakMap<object, Map<
  * process has read before. `first` is a short range of the queue that the caller has read, or will.
  */
 export const totalsOf = (tx: TxView, { end, start }: Range, first: Range): Totals => {
+  const last = keptQueues.get(tx.store)?.get(start)
+  const all = last === undefined ? tx.range({ start, end }) : undefined
+  if (all !== undefined && all.length < minKeptRequests)
+    return withOthers(
+      undefined,
+      all.map(({ value }) => fromValue(value))
+    )
   const ofStore = keptQueues.get(tx.store) ?? new Map<Key, KeptRequests>()
-  const last = ofStore.get(start)
   if (last !== undefined) tx.prefetch([], last.range.end < end ? [first, { start: last.range.end, end }] : [first])
   const kept = last?.range.skip(tx, first) === true ? last : new KeptRequests(start)
   const { range } = kept
@@ -103,7 +109,7 @@ export const totalsOf = (tx: TxView, { end, start }: Range, first: Range): Total
   const rest = { start: range.end, end }
   tx.prefetch(open, rest.start < end ? [rest] : [])
   const changed = open.map((key) => ({ key, value: tx.get(key) }))
-  const added = tx.range(rest)
+  const added = all ?? tx.range(rest)
   const isLong = kept.size + open.length + added.length >= minKeptRequests
   if (isLong && added.length > 0)
     range.extend(
@@ -122,8 +128,10 @@ export const totalsOf = (tx: TxView, { end, start }: Range, first: Range): Total
     keptQueues.set(tx.store, ofStore)
     setRecent(ofStore, start, kept, maxKeptQueues)
   } else ofStore.delete(start)
-  return {
-    groups: [...kept.groups.values(), ...others.map(groupOf)],
-    sessions: () => [...kept.countBySession.keys(), ...others.map(({ sid }) => sid)]
-  }
+  return withOthers(kept, others)
 }
+
+const withOthers = (kept: KeptRequests | undefined, others: ReadonlyArray<Counted>): Totals => ({
+  groups: [...(kept?.groups.values() ?? []), ...others.map(groupOf)],
+  sessions: () => [...(kept?.countBySession.keys() ?? []), ...others.map(({ sid }) => sid)]
+})
