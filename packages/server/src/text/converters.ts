@@ -260,8 +260,11 @@ const mayBeJson = /^\s*[{[]|^(?:true|false|null|-?\d[\d.e+-]*)$/
 const besideText = (members: ReadonlyArray<Member>, cell: Cell, reading: Reading): unknown => {
   const others = members.filter((member) => !member.isText && !member.isUndefined)
   const input = isEmpty(cell) ? null : mayBeJson.test(cell.text) ? parseJson(cell.text) : cell.text
-  const isSpelled = typeof input === "object" ? !(input instanceof LongNumber) : JSON.stringify(input) === cell.text
-  if (isSpelled && typeof input !== "string" && !(input instanceof Refusal)) {
+  const isSpelled =
+    typeof input === "object"
+      ? !(input instanceof LongNumber)
+      : typeof input !== "string" && JSON.stringify(input) === cell.text
+  if (isSpelled && !(input instanceof Refusal)) {
     const untagged = isObject(input) || Array.isArray(input) ? others : others.filter((each) => !each.isTagged)
     const json = untagged.length === 0 ? absent : firstOf(untagged, input, readingOf(cell, reading))
     if (json instanceof Refusal ? !json.isMismatch : untagged.some(({ accepts }) => accepts(json))) return json

@@ -72,8 +72,14 @@ const numberAsText: Convert = (input, reading) => {
 /** `Date` reads such a text exactly, if it is valid. Formatting it anew would double the time. */
 const isoInUtc = /^\d{4}-\d\d-\d\d(?:T\d\d:\d\d:\d\d(?:\.\d{3})?Z)?$/
 
+/** Most of these texts are valid in any month and year, and need no calendar. */
+const surelyValid =
+  /^\d{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|1\d|2[0-8])(?:T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{3})?Z)?$/
+
 const instant = spelled("a date", (text, reading) =>
-  then(readInstant(text, reading), (at) => (isoInUtc.test(text) ? text : new Date(at).toISOString()))
+  surelyValid.test(text)
+    ? text
+    : then(readInstant(text, reading), (at) => (isoInUtc.test(text) ? text : new Date(at).toISOString()))
 )
 const instantAsNumber = spelled("a date", readInstant, wholeNumber)
 
