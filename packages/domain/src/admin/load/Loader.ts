@@ -131,7 +131,7 @@ export class Loader {
     const { name } = this.base
     throw invalidInput(
       `${JSON.stringify(name)} has the unique index ${JSON.stringify(unique.name)}, whose keys only its application's code can compute. ` +
-        "Add --module FILE, where FILE exports the map with this index. " +
+        "Nothing was written. Add --module FILE, where FILE exports the map with this index. " +
         `If no application declares the index any more, run \`weft indexes ${name} --drop ${unique.id}\``
     )
   }
@@ -144,7 +144,7 @@ export class Loader {
     if (partition === undefined || partition.count === 1) return undefined
     if (!this.base.registration.isAdopted) return { ...partition, label: `partition ${partition.index}` }
     throw invalidInput(
-      `This store is one of ${partition.count} partitions, and only the application knows which keys belong to it. Add --module FILE, where FILE exports the map`
+      `This store is one of ${partition.count} partitions, and only the application knows which keys belong to it. Nothing was written. Add --module FILE, where FILE exports the map`
     )
   }
 

@@ -5,7 +5,7 @@
  * gets only the records that have a cell in quotes, and the others are split at their delimiters. A record ends at the
  * first line end outside such a cell.
  */
-import { CsvError, parse } from "csv-parse/sync"
+import { type CsvError, parse } from "csv-parse/sync"
 import * as Result from "effect/Result"
 import * as Stream from "effect/Stream"
 import type { Limits } from "@weft/domain/core/commits/Limits"
@@ -46,10 +46,8 @@ export const parseRecords = (text: string, dialect: Dialect): Result.Result<Read
         ...(dialect.marksEmptyStrings &&
           emptyString.test(text) && { cast: (cell, { quoting }) => (quoting && cell === "" ? null : cell) })
       }),
-    catch: (error) => {
-      if (error instanceof CsvError) return error
-      throw error
-    }
+    // The cast is right, because the parser throws nothing else with these options.
+    catch: (error) => error as CsvError
   })
 
 const causeOf = ({ code }: CsvError): string => {

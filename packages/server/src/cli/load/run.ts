@@ -120,9 +120,7 @@ const prepare = Effect.fnUntraced(
     PlatformError: ({ message }) =>
       refuse(
         `A temporary file can't be written: ${message}. Nothing was written. Set TMPDIR to a folder with more room.`
-      ),
-    StoreError: ({ reason: { message } }) =>
-      refuse(/Nothing was/.test(message) ? message : `${message}. Nothing was written.`)
+      )
   }),
   Effect.onInterrupt(() => Console.error("The load was interrupted. Nothing was written."))
 )
