@@ -56,6 +56,7 @@ import { keepFirstResult } from "./operations/into.ts"
 import * as Patches from "./operations/patches.ts"
 import type { Next } from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
+import { readForWait } from "./readForWait.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import { NestedWork } from "./run/NestedWork.ts"
 import type { Shared } from "./run/RunState.ts"
@@ -154,12 +155,9 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
   return new Workflow.Suspended({ cause: Cause.die(defect), failed: true })
 }, Tx.transact)
 
-/**
- * Calls `Tx.retry`, unless the execution has been deleted since the caller started or found it. The journal is read
- * outside the transaction, so that its changes don't wake the caller.
- */
+/** Calls `Tx.retry`, unless the execution has been deleted since the caller started or found it. */
 const retryUnlessGone = Effect.fnUntraced(function* ({ executions }: Shared, ref: Ref) {
-  if (yield* Tx.outside(executions.journal.has([...ref, "start", ""]))) return yield* Tx.retry
+  if (yield* readForWait(executions, executions.journal.has([...ref, "start", ""]))) return yield* Tx.retry
   const text = `Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired or was removed`
   return yield* Effect.die(new Error(text))
 })

@@ -8,11 +8,9 @@ import type * as Schema from "effect/Schema"
 import type * as Workflow from "effect/workflow/Workflow"
 import { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import { invalidInput, undecodable } from "../../backend/errors.ts"
-import { readStored } from "../../data/schema/registry/SchemaCells.ts"
-import * as Operation from "../../stm/operations/Operation.ts"
 import { Store } from "../../stm/store/Store.ts"
-import * as Tx from "../../stm/Tx.ts"
 import { engines } from "./manage.ts"
+import { readForWait } from "./readForWait.ts"
 import { type Ref, withPayload } from "./stored/entries.ts"
 import { decodeExit, jsonCodec } from "./stored/outcomes.ts"
 
@@ -35,19 +33,14 @@ const orUndecodable = <A>([tag, id]: Ref, what: string, decode: Effect.Effect<A,
 
 /**
  * Returns the effects that decode the payload of an execution, and its `exit` if it has ended. Returns `undefined` if
- * there is no such execution, or if its deletion has begun.
- *
- * `willWait`: the caller waits unless there is an exit. The journal is then read outside its transaction, so that the
- * steps of all executions don't wake its process. It reads the journal's Schemas instead, so that a drop or a reset
- * does wake it.
+ * there is no such execution, or if its deletion has begun. `willWait`: the caller waits unless there is an exit.
  */
 export const findExecution = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, willWait: boolean) {
   const ref: Ref = [workflow._tag, id]
   const executions = yield* ownExecutions
   const result = Option.getOrUndefined(yield* executions.results.get(ref))
   const read = executions.entry(ref, "start")
-  const schemas = Operation.make(Store, "workflow.schemas", (tx) => readStored(tx, executions.journal.name))
-  const start = yield* willWait && result === undefined ? Effect.andThen(schemas, Tx.outside(read)) : read
+  const start = yield* willWait && result === undefined ? readForWait(executions, read) : read
   if (start === undefined) return undefined
   const payload = Effect.suspend(() => jsonCodec(workflow.payloadSchema).decode(withPayload(start).value))
   const exit = result && Effect.suspend(() => decodeExit(workflow, result.value))

@@ -4,8 +4,9 @@
  * again. The other helpers are in `laws.ts`.
  */
 import { assert } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Fiber } from "effect"
 import { Workflow } from "effect/workflow"
+import * as Migrations from "../../../src/admin/migrate/Migrations.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, step, workflowNamed } from "../../support/workflows/support.ts"
 import { inOrder, wait3s, failingStep, law, type WorkflowCode } from "./laws.ts"
@@ -130,3 +131,15 @@ law("removing one of a child's two parents leaves the child with the parent that
   yield* inOrder(app.result, app.call(child("b")), app.remove("b"))
   assert.deepStrictEqual(yield* parents, { all: [["Law", app.id]], owner: ["Law", app.id] })
 })
+
+for (const [what, deletion] of [
+  ["a reset", Migrations.reset()],
+  ["a drop of the journal", Migrations.drop(executions.journal.name)]
+] as const)
+  law(`a caller that waits for a result dies after ${what}`, function* ({ elsewhere }) {
+    const app = yield* scenario(() => signal("never"))
+    const waiting = yield* Effect.forkChild(app.result)
+    yield* inOrder(wait3s, elsewhere<unknown, unknown>(deletion), wait3s)
+    assert.isDefined(waiting.pollUnsafe())
+    assert.match(String(yield* Fiber.await(waiting)), /removed|dropped/)
+  })
