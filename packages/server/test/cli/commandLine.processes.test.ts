@@ -192,13 +192,15 @@ describe("the command line", () => {
     const start = ["--start", "2100-01-01T00:00Z"]
     await run("job", "repeat", "mails", "daily", "0 7 * * *", "a", "--zone", "Europe/Berlin", ...start)
     await run("job", "repeat", "mails", "often", "5 minutes", "b", "--catch-up", "7 days", ...start)
+    await run("job", "repeat", "mails", "unix", "0 0 */2 * 1", "c", ...start)
     expect((await run("job", "repeat", "mails", "wrong", "soon", "c")).errors).toContain("neither an interval nor")
     expect((await run("job", "repeat", "mails", "wrong", "0 0 L * *", "c")).errors).toContain("`L`")
     expect((await run("job", "schedules", "mails", "--json")).printed.split("\n")).toEqual([
       '{"id":"daily","times":"0 7 * * * Europe/Berlin","next":"2100-01-01T06:00:00.000Z","skipped":0,"value":"a"}',
-      '{"id":"often","times":"every 5m, catches up 7d","next":"2100-01-01T00:00:00.000Z","skipped":0,"value":"b"}'
+      '{"id":"often","times":"every 5m, catches up 7d","next":"2100-01-01T00:00:00.000Z","skipped":0,"value":"b"}',
+      expect.stringContaining('if both day fields match","next":"2100-01-11T00:00:00.000Z"')
     ])
-    expect((await run("job", "remove", "mails", "daily", "often")).exitCode).toBe(0)
+    expect((await run("job", "remove", "mails", "daily", "often", "unix")).exitCode).toBe(0)
   })
 
   it("job list shows a job with an infinite delay as never", async () => {

@@ -2,7 +2,7 @@
  * The commands `weft job repeat` and `weft job schedules`. They set a schedule, which adds jobs at given times, and
  * list the schedules of a queue.
  */
-import type * as Cron from "effect/Cron"
+import * as Cron from "effect/Cron"
 import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
@@ -32,10 +32,9 @@ const timesOf = (text: string, givenZone: Option.Option<string>) => {
     return Effect.fail(
       invalidInput(`${JSON.stringify(text)} is neither an interval nor a cron expression. Nothing was done`)
     )
-  return DJobs.cron(
-    text,
-    Option.getOrElse(givenZone, () => "UTC")
-  )
+  const zone = Option.getOrElse(givenZone, () => "UTC")
+  // A form that has a meaning in Unix keeps it, even if `DJobs.cron` refuses it because BullMQ reads it otherwise.
+  return Effect.catch(Effect.fromResult(Cron.parse(text, zone)), () => DJobs.cron(text, zone))
 }
 
 const date = (flag: string, description: string) =>
