@@ -128,6 +128,31 @@ export const scheduleLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "a Cron that catches up keeps its missed occurrences if it is set again after an import",
+    run: Effect.gen(function* () {
+      const jobs = make("law-backlog-import")
+      const set = jobs.repeat("tick", Cron.parseUnsafe("* * * * * *", "UTC"), 1, { catchUp: "1 hour" })
+      yield* Effect.andThen(set, TestClock.setTime(3_500))
+      const imported = Effect.all([importText([jobs], yield* exportText([jobs])), set, goTo(jobs, 3_500)])
+      assert.deepEqual(yield* inNewStore(Effect.andThen(imported, timesRun(jobs))), [1_000, 2_000, 3_000])
+    })
+  },
+  {
+    name: "a schedule that catches up continues after a job that has replaced its own",
+    run: Effect.gen(function* () {
+      const jobs = make("law-backlog-replaced")
+      const replace = (millis: number) =>
+        jobs.add(2, { id: `tick@${new Date(millis).toISOString()}`, onDuplicate: "replace" })
+      yield* jobs.repeat("tick", "1 second", 1, { catchUp: "1 hour" })
+      yield* Effect.andThen(goTo(jobs, 3_500), replace(1_000))
+      yield* jobs.process(() => Effect.void)
+      yield* goTo(jobs, 3_500)
+      yield* expectStates(jobs, { "tick@1970-01-01T00:00:02.000Z": "waiting" })
+      yield* Effect.flip(jobs.process(() => Effect.andThen(replace(2_000), Effect.fail("no"))))
+      assert.deepEqual(yield* timesRun(jobs), [2_000, 3_000])
+    })
+  },
+  {
     name: "a failing job holds up a schedule that catches up only until its next occurrence",
     run: Effect.gen(function* () {
       const jobs = make("law-backlog-fails")

@@ -344,6 +344,21 @@ describe.each(["the store", "the only machine"])("the clock of %s jumps ahead an
       expect(world.warnings.at(-1)).toContain("behind a clock that has written")
     }))
 
+  test("a schedule recovers, although it was catching up on the wrong times", (world, process, whileAhead) =>
+    Effect.gen(function* () {
+      const jobs = makeJobs()
+      const start = yield* trueMillis
+      const options = { start: new Date(start - 30 * second), catchUp: "5 minutes" } as const
+      yield* process.run(Effect.andThen(jobs.repeat("often", "1 minute", 1, options), jobs.pause))
+      const starts = yield* startWorkers(world, [process], jobs)
+      yield* keepAwake(process, jobs)
+      yield* whileAhead(Effect.void)
+      yield* process.run(jobs.add(2, { at: new Date(start + hour) }))
+      yield* Effect.delay(process.run(jobs.resume), 15 * second)
+      yield* Effect.sleep(135 * second)
+      expect(starts.slice(1)).toEqual([30, 90, 150])
+    }))
+
   test("backoffs and delays end, and a fixed date is preserved", (world, process, whileAhead) =>
     Effect.gen(function* () {
       const jobs = makeJobs(everyMinute)

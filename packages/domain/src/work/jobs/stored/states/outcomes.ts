@@ -81,3 +81,13 @@ export const forget = (tx: TxView, keys: JobKeys, { id, metadata }: StoredJob): 
   const last = lastSerialOf(metadata)
   if (last % lineSerials > 0) tx.deleteRange(keyOf(keys, id, 0), keyOf(keys, id, last + 1))
 }
+
+/** Returns what stays of a job that is done and deleted, if the job has `uniqueFor` or `keepResult`. */
+export const usedMetadataOf = (ended: JobMetadata): JobMetadata | undefined => {
+  const { added, finished, keepResult, priority, ready, result, state, uniqueUntil } = ended
+  if ((uniqueUntil ?? keepResult) === undefined) return undefined
+  if (state !== "completed" && state !== "dead" && state !== "cancelled") return undefined
+  const kept = state === "completed" && keepResult !== undefined && { finished, keepResult, result }
+  const lastSerial = lastSerialOf(ended) || undefined
+  return { state: "used", ended: state, lastSerial, priority, added, ready, uniqueUntil, ...kept }
+}

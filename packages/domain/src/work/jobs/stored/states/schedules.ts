@@ -30,8 +30,8 @@ interface States extends JobCells {
 }
 
 /**
- * Without `catchUp`, a schedule that allows overlaps catches up on missed times, with a job for each, but only on those within this many
- * milliseconds. All older missed times together give one job.
+ * Without `catchUp`, a schedule that allows overlaps adds a job for each missed time within this many milliseconds. All
+ * older missed times together give one job.
  */
 const maxLateMillis = 60_000
 
@@ -119,17 +119,18 @@ const askForWakeUp = (tx: TxView, cells: States, id: string): boolean => {
 
 /**
  * Returns the time of a schedule's next job. An earlier release knows no `backlog`, and may have added a job for a
- * later time. The schedule then continues from there, so that no time gets two jobs.
+ * later time. The schedule then continues from there, so that no time gets two jobs. `ready` is before the backlog only
+ * if a clock that was ahead has stored both, and `ClockRepair` has corrected `ready`.
  */
 export const nextTimeOf = ({ backlog, ready, schedule }: JobMetadata): number =>
-  backlog !== undefined && backlog.last === schedule!.last ? backlog.next : ready
+  backlog !== undefined && backlog.last === schedule!.last ? Math.min(backlog.next, ready) : ready
 
 /** Makes a schedule with a backlog due. Returns the schedule as it is stored afterwards. */
 const wake = (tx: TxView, cells: States, job: StoredJob): StoredJob => {
-  const { backlog, schedule, state } = job.metadata
-  if (backlog === undefined || state !== "delayed") return job
+  const { backlog, schedule } = job.metadata
+  if (backlog === undefined) return job
   const ready = nextTimeOf(job.metadata)
-  if (ready !== backlog.next) {
+  if (backlog.last !== schedule!.last) {
     const why = "a worker of an earlier release, which can't catch up, has passed them"
     countMissed(tx, cells.name, job.id, schedule!, backlog.next, schedule!.last! - 1, why)
   }
@@ -138,17 +139,29 @@ const wake = (tx: TxView, cells: States, job: StoredJob): StoredJob => {
   return woken
 }
 
-/** Called when a job with `wakesSchedule` has ended or was removed. */
-export const wakeAfter = (tx: TxView, cells: States, id: string): void => {
-  const schedule = cells.getJob(tx, scheduleOfJob(id), false)
+/** Returns the id of the schedule that may be waiting for the end of this job. */
+const waitingFor = ({ id, metadata }: Omit<StoredJob, "value">): string | undefined =>
+  metadata.wakesSchedule === true && !isDone(metadata) ? scheduleOfJob(id) : undefined
+
+/** Called when a job has ended, or was removed or replaced. `job` is as it was stored before. */
+export const wakeAfter = (tx: TxView, cells: States, job: StoredJob): void => {
+  const id = waitingFor(job)
+  const schedule = id === undefined ? undefined : cells.getJob(tx, id, false)
   if (schedule !== undefined) wake(tx, cells, schedule)
+}
+
+/** Fetches what `wakeAfter` reads for these jobs. */
+export const prefetchWakes = (tx: TxView, cells: JobCells, jobs: ReadonlyArray<Omit<StoredJob, "value">>): void => {
+  if (!jobs.some(waitingFor)) return
+  const schedules = jobs.flatMap((job) => waitingFor(job) ?? []).map((id) => [cells, id] as const)
+  JobCells.prefetchJobs(tx, schedules)
 }
 
 const maxCountOf = ({ times }: StoredSchedule): number => (typeof times === "number" ? Infinity : maxCountedTimes)
 
 /**
- * Counts the time `first` and the later ones up to `until`, which get no job, and warns of them. The schedule's next job resets
- * `skipped`, so only the log keeps the loss.
+ * Counts the time `first` and the later ones up to `until`, which get no job, and warns of them. The schedule's next
+ * job resets `skipped`, so only the log keeps the loss.
  */
 export const countMissed = (
   tx: TxView,
