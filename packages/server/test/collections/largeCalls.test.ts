@@ -92,14 +92,14 @@ it("a deep value of an earlier release can be read and removed", async () => {
       [2, "flat"]
     ])
     const text = yield* Stream.mkString(Archive.export([api.json]))
-    const earlier = text.replace(`,"maxDepth":${maxValueDepth}`, "").replace('"deep"', nested(2_600))
+    const earlier = text.replace(`,"maxDepth":${maxValueDepth}`, "").replace('"deep"', nested(4_000))
     yield* Stream.runDrain(Archive.import([api.json], Stream.succeed(earlier), { replace: true }))
   })
   await Effect.runPromise(Effect.provide(fill, Store.layer(layerOf(backend))))
   await withClient(
     Effect.gen(function* () {
       expect(yield* json.get(2)).toEqual(Option.some("flat"))
-      expect(JSON.stringify(yield* json.values())).toBe(`[${nested(2_600)},"flat"]`)
+      expect(JSON.stringify(yield* json.values())).toBe(`[${nested(4_000)},"flat"]`)
       yield* json.remove(1)
       expect(yield* json.size).toBe(1)
     }),

@@ -27,6 +27,7 @@ import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import * as SchemaIssue from "effect/SchemaIssue"
+import { maxValueDepth } from "../../../core/commits/Limits.ts"
 import * as Shape from "../../../core/values/Shape.ts"
 import { Layouts } from "../../../core/values/ShapeLayout.ts"
 import { rewriteAll } from "../astCopies.ts"
@@ -289,14 +290,15 @@ const itemsOf = (value: unknown, parameters: number): ReadonlyArray<readonly [nu
   return items.every(Array.isArray) ? items.flatMap((entry) => [...entry.slice(0, parameters).entries()]) : undefined
 }
 
-const jsonDiff = (written: unknown, read: unknown): RoundTripDiff | undefined => {
-  if (Object.is(written, read)) return undefined
+const jsonDiff = (written: unknown, read: unknown, depth = 0): RoundTripDiff | undefined => {
+  // Only a value that was stored before `maxValueDepth` is that deep. Its import must not overflow the stack.
+  if (Object.is(written, read) || depth > 2 * maxValueDepth) return undefined
   if (Array.isArray(written) && Array.isArray(read) && written.length === read.length) {
-    return firstDiff(written.keys(), (i) => jsonDiff(written[i], read[i]))
+    return firstDiff(written.keys(), (i) => jsonDiff(written[i], read[i], depth + 1))
   }
   if (isPlain(written) && isPlain(read)) {
     const names = new Set([...Object.keys(written), ...Object.keys(read)])
-    return firstDiff(names, (name) => jsonDiff(fieldOf(written, name), fieldOf(read, name)))
+    return firstDiff(names, (name) => jsonDiff(fieldOf(written, name), fieldOf(read, name), depth + 1))
   }
   // An object of a class, such as a `Date`, is not JSON. But another member of a union may have stored it, and then it
   // reads back equal.
