@@ -71,6 +71,7 @@ export class MessageRetries {
     if (retry === undefined) return byDefault
     const continues = last?.id === id && last.failures < deliveries && last.backoff !== undefined
     const message = `${this.label}: the retry schedule of a worker failed. The default backoff applies`
+    // A schedule runs by the worker's own clock, as everywhere in Effect. Only the backoff is stored.
     return Clock.currentTimeMillis.pipe(
       Effect.flatMap((now) =>
         stepTo(

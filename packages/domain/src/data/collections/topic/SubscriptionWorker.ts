@@ -239,6 +239,7 @@ export class SubscriptionWorker<M extends Positioned> {
         const id = idOf(message.position)
         if (delivered === undefined) return { ...next, session, id, deliveries: 1, firstFailed: undefined }
         const { deliveries, failingMillis, isRunning, waitMillis } = delivered
+        // The schedule needs that time by the worker's own clock.
         const last = { ...next, session, id, deliveries, firstFailed: (yield* Clock.currentTimeMillis) - failingMillis }
         if (hasSchedule && isRunning) this.fail(last, Cause.fail(new Error(crashMessage)))
         // A `seek` to the same message ends a backoff too, but wakes no worker.
