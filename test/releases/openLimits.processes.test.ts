@@ -31,7 +31,10 @@ const storeOf = (test: TestContext) => {
     })
     return {
       does: async (...commands: Array<string>) => {
-        for (const command of commands) await Promise.all([once(lines, "done"), child.stdin.write(`${command}\n`)])
+        for (const command of commands) {
+          child.stdin.write(`${command}\n`)
+          expect(await Promise.race([once(lines, "done"), closed.then(() => "exited")]), command).not.toBe("exited")
+        }
       },
       stop: () => Promise.all([closed, child.stdin.end()])
     }
