@@ -87,16 +87,29 @@ const open = Effect.fnUntraced(function* (path: string, name: string) {
   const file = yield* openOrSpool(path)
   const info = yield* file.stat
   const chunkAt = Effect.fnUntraced(
-    function* (offset: number) {
-      const chunk = yield* file.readAlloc(readBytes, { position: BigInt(offset) })
+    function* (offset: number, buffer: Uint8Array) {
+      const length = yield* file.read(buffer, { position: BigInt(offset) })
       if (stampOf(yield* file.stat) !== stampOf(info))
         return yield* new InputError({ message: `${name} has changed while it was read` })
-      return Option.isSome(chunk) ? ([chunk.value, offset + chunk.value.length] as const) : undefined
+      return length === 0 ? undefined : ([buffer.subarray(0, length), offset + length] as const)
     },
     Effect.catchTag("PlatformError", (error) => Effect.fail(unreadable(name, error)))
   )
-  const bytes = (offset = 0) => Stream.flatMap(Stream.unfold(offset, chunkAt), inChunks)
-  return { name, size: Number(info.size), bytes, text: decode(name, bytes()) } satisfies Input
+  const read = (from: number, bufferOf: () => Uint8Array) =>
+    Stream.flatMap(
+      Stream.unfold(from, (offset) => chunkAt(offset, bufferOf())),
+      inChunks
+    )
+  const bytes = (offset = 0) => read(offset, () => new Uint8Array(readBytes))
+  // Each chunk is decoded before the next read. New buffers would make V8 collect the whole heap again and again.
+  const text = Stream.suspend(() => {
+    const buffer = new Uint8Array(readBytes)
+    return decode(
+      name,
+      read(0, () => buffer)
+    )
+  })
+  return { name, size: Number(info.size), bytes, text } satisfies Input
 })
 
 /** Opens a file, or standard input for `-`, until the scope closes. Reads it once, and refuses it unless it is UTF-8. */
