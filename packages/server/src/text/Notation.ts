@@ -33,8 +33,10 @@ class Evidence<A> {
   }
 }
 
-/** What an ambiguous text asks: a date, or a number with this mark. */
-type Question = Decimal | "date"
+export type DateSeparator = "-" | "/" | "."
+
+/** What an ambiguous text asks: a number with this mark, or a date with this separator. */
+type Question = Decimal | DateSeparator
 
 export class Notation {
   readonly given: Options
@@ -42,6 +44,8 @@ export class Notation {
   /** Weaker than `decimals`: `1,234` is a whole number only if its comma separates thousands. */
   readonly decimalsIfWhole: Evidence<Decimal> = new Evidence()
   readonly dateOrders: Evidence<DateOrder> = new Evidence()
+  /** Those of the dates that have shown an order. `31.01.2025` says nothing of `03/04/2025`, which has another source. */
+  readonly dateSeparators: Set<DateSeparator> = new Set()
   private readonly answers = new Map<Question, Set<unknown>>()
 
   constructor(given: Options = {}) {
@@ -54,8 +58,8 @@ export class Notation {
   }
 
   /** The order for a date like `03/04/2025`. */
-  dateOrder(): DateOrder | undefined {
-    return this.answer("date")
+  dateOrderFor(separator: DateSeparator): DateOrder | undefined {
+    return this.answer(separator)
   }
 
   /** Whether a text was read in a way that later cells have outdated. Only the texts since `forgetAnswers` count. */
@@ -74,7 +78,8 @@ export class Notation {
   }
 
   private infer(question: Question): Decimal | DateOrder | undefined {
-    return question === "date" ? this.dateOrders.unanimous : this.inferDecimal(question)
+    if (question === "point" || question === "comma") return this.inferDecimal(question)
+    return this.dateSeparators.has(question) ? this.dateOrders.unanimous : undefined
   }
 
   private inferDecimal(mark: Decimal): Decimal | undefined {

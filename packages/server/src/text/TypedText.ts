@@ -32,13 +32,13 @@ import { JsonCodec } from "@weft/domain/internal"
 import { converterOf, isOptional } from "./converters.ts"
 import { decoderOf } from "./decoder.ts"
 import { tooDeep } from "./input.ts"
-import { jsonNodeOf, membersOf, someOf, typeTagOf } from "./layers.ts"
+import { hasLayer, jsonNodeOf, membersOf, someOf, typeTagOf } from "./layers.ts"
 import { Notation } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 
 export { isTimeZone } from "./dates.ts"
 export type { Conventions } from "./Notation.ts"
-export { argument, Cell, formField, parseJson } from "./input.ts"
+export { argument, Cell, formField, parseJson, Readings } from "./input.ts"
 export { Notation, Refusal }
 
 export interface Field {
@@ -46,6 +46,8 @@ export interface Field {
   readonly name: string
   /** Whether every value has it. */
   readonly isRequired: boolean
+  /** Its own fields, if it is a struct. */
+  readonly fields: () => ReadonlyArray<Field>
 }
 
 export interface Reader<A> {
@@ -60,16 +62,19 @@ export interface Reader<A> {
 }
 
 const structsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.Objects> => {
+  // A person writes a duration as one text, although its JSON has fields.
+  if (hasLayer(ast, "Duration")) return []
   const json = jsonNodeOf(typeTagOf(ast)?.value ?? someOf(ast) ?? ast)
   return json._tag === "Union" ? membersOf(json).flatMap(structsOf) : json._tag === "Objects" ? [json] : []
 }
 
-const fieldsOf = (ast: SchemaAST.AST): ReadonlyArray<Field> => {
-  const structs = structsOf(ast)
+const fieldsOf = (asts: ReadonlyArray<SchemaAST.AST>): ReadonlyArray<Field> => {
+  const structs = asts.flatMap(structsOf)
   const all = structs.flatMap(({ propertySignatures }) => propertySignatures)
   return [...Map.groupBy(all, ({ name }) => String(name))].map(([name, same]) => ({
     name,
-    isRequired: same.length === structs.length && !same.some(({ type }) => isOptional(type))
+    isRequired: same.length === structs.length && !same.some(({ type }) => isOptional(type)),
+    fields: () => fieldsOf(same.map(({ type }) => type))
   }))
 }
 
@@ -92,7 +97,7 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>, learns = false): Rea
   }
   const read = (input: unknown, notation = plain) => Result.flatMap(toJson(input, notation), decode)
   return {
-    fields: fieldsOf(codec.ast),
+    fields: fieldsOf([codec.ast]),
     observe: (input, notation = new Notation()) => void convert(input, notation, true),
     read,
     toJson

@@ -58,9 +58,18 @@ const compositeOf = (ast: AST): Convert => {
 }
 
 const isEmpty = (input: unknown): boolean => input instanceof Cell && input.text.trim() === ""
+/** Spaces alone are empty too, unless they may be a string. */
+const isEmptyFor = (ast: AST, input: unknown): boolean =>
+  isEmpty(input) && ((input as Cell).text === "" || !takesText(ast))
 const isJsonText = (input: unknown): input is Cell => input instanceof Cell && /^\s*[{[]/.test(input.text)
 const isTypeTag = (input: unknown): input is Readonly<Record<string, unknown>> =>
   isObject(input) && typeof input[typeTagKey] === "string" && "value" in input && Object.keys(input).length === 2
+
+const takesText = memoize((ast: AST): boolean => {
+  const [json, some] = [jsonNodeOf(ast), someOf(ast)]
+  if (some !== undefined) return takesText(some)
+  return json._tag === "Union" ? membersOf(json).some(isText) : isText(ast)
+})
 
 /** A cell holds a value with parts as JSON. */
 const parsing =
@@ -94,9 +103,6 @@ const convertElements = (input: ReadonlyArray<unknown>, convert: (element: unkno
   return refused === -1 ? json : (json[refused] as Refusal).under(refused)
 }
 
-const instantInTag = converterOf(Schema.toCodecJson(Schema.Date).ast)
-const integerInTag = converterOf(Schema.toCodecJson(Schema.BigInt).ast)
-
 /** For `Schema.Json` and `Schema.Unknown`. A cell is a number or a boolean only if JSON would spell it just so. */
 const untyped: Convert = (input, reading) => {
   if (input instanceof Readings) return firstReading(input, (each) => untyped(each, reading), constTrue)
@@ -109,10 +115,11 @@ const untyped: Convert = (input, reading) => {
   if (Array.isArray(input)) return convertElements(input, (element) => untyped(element, reading))
   if (!isObject(input)) return input
   const name = isTypeTag(input) ? input[typeTagKey] : undefined
-  if (name === "Date" || name === "bigint")
-    return tagged(name, name === "Date" ? instantInTag : integerInTag)(input, reading)
-  return convertFields(input, (_, field) => untyped(field, reading))
+  return (untypedTags.get(name) ?? untypedFields)(input, reading)
 }
+
+const untypedFields: Convert = (input, reading) =>
+  isObject(input) ? convertFields(input, (_, field) => untyped(field, reading)) : untyped(input, reading)
 
 /** A member of a union that needs a type tag. A person may leave the tag out. */
 const tagged =
@@ -122,6 +129,13 @@ const tagged =
     const value = convert(isTypeTag(input) ? input["value"] : input, reading)
     return value instanceof Refusal ? value : { [typeTagKey]: name, value }
   }
+
+/** A `literal` has an object that only looks like a type tag. */
+const untypedTags = new Map<unknown, Convert>([
+  ["Date", tagged("Date", converterOf(Schema.toCodecJson(Schema.Date).ast))],
+  ["bigint", tagged("bigint", converterOf(Schema.toCodecJson(Schema.BigInt).ast))],
+  ["literal", tagged("literal", untypedFields)]
+])
 
 const isOptionJson = (input: unknown): input is Readonly<Record<string, unknown>> =>
   isObject(input) && (input["_tag"] === "None" || (input["_tag"] === "Some" && "value" in input))
@@ -133,7 +147,8 @@ const option = (some: AST): Convert => {
   return (input, reading) => {
     const parsed = isJsonText(input) ? parseJson(input.text) : input
     if (isOptionJson(parsed)) return written(parsed, input instanceof Cell ? readingOf(input, reading) : reading)
-    if (input === null || isEmpty(input) || (input instanceof Cell && input.text === "null")) return { _tag: "None" }
+    if (input === null || isEmptyFor(some, input) || (input instanceof Cell && input.text === "null"))
+      return { _tag: "None" }
     const value = convert(input, reading)
     return value instanceof Refusal ? value : { _tag: "Some", value }
   }
@@ -143,18 +158,22 @@ const unknownField = new Refusal("The Schema has no such field", { isMismatch: t
 
 const struct = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Convert => {
   const fields = new Map(
-    propertySignatures.map(({ name, type }) => [name, { convert: converterOf(type), isOptional: isOptional(type) }])
+    propertySignatures.map(({ name, type }) => [
+      name,
+      { type, convert: converterOf(type), isOptional: isOptional(type) }
+    ])
   )
   const entries = indexSignatures.map(({ parameter, type }) => ({
     hasKey: Schema.is(Schema.make<Schema.Codec<unknown>>(SchemaAST.toEncoded(parameter))),
-    convert: converterOf(type)
+    type,
+    convert: converterOf(type),
+    isOptional: true
   }))
   const convert: Convert = (input, reading) =>
     convertFields(input as object, (name, value) => {
-      const field = fields.get(name)
-      if (field !== undefined) return field.isOptional && isEmpty(value) ? absent : field.convert(value, reading)
-      const entry = entries.find(({ hasKey }) => hasKey(name)) ?? entries[0]
-      if (entry !== undefined) return entry.convert(value, reading)
+      const field = fields.get(name) ?? entries.find(({ hasKey }) => hasKey(name)) ?? entries[0]
+      if (field !== undefined)
+        return field.isOptional && isEmptyFor(field.type, value) ? absent : field.convert(value, reading)
       // A table of several kinds of rows leaves the columns of the other kinds empty.
       return isEmpty(value) ? absent : unknownField
     })
@@ -259,7 +278,7 @@ const mayBeJson = /^\s*[{[]|^(?:true|false|null|-?\d[\d.e+-]*)$/
  */
 const besideText = (members: ReadonlyArray<Member>, cell: Cell, reading: Reading): unknown => {
   const others = members.filter((member) => !member.isText && !member.isUndefined)
-  const input = isEmpty(cell) ? null : mayBeJson.test(cell.text) ? parseJson(cell.text) : cell.text
+  const input = cell.text === "" ? null : mayBeJson.test(cell.text) ? parseJson(cell.text) : cell.text
   const isSpelled =
     typeof input === "object"
       ? !(input instanceof LongNumber)
@@ -281,7 +300,12 @@ const union = (ast: SchemaAST.Union): Convert => {
   const isExact = (input: unknown, reading: Reading) =>
     typeof input !== "object" &&
     members.some(({ accepts, convert }) => convert(input, reading) === input && accepts(input))
-  const convert = parsing((input, reading) => (isExact(input, reading) ? input : firstOf(members, input, reading)))
+  // Beside a string, `5` is no `bigint`: as an argument, it would name another key than the same text in a cell.
+  const forNumbers = hasText ? members.filter(({ isTagged }) => !isTagged) : members
+  const convert = parsing((input, reading) => {
+    const isNumber = typeof input === "number" || input instanceof LongNumber
+    return isExact(input, reading) ? input : firstOf(isNumber ? forNumbers : members, input, reading)
+  })
   return (input, reading) =>
     hasText && input instanceof Cell ? besideText(members, input, reading) : convert(input, reading)
 }

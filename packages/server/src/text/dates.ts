@@ -1,6 +1,7 @@
 /** Reads dates and times as people write them. `new Date` accepts nearly anything, and guesses. */
 /// <reference lib="esnext.temporal" />
 import type { Reading } from "./input.ts"
+import type { DateSeparator } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 
 type Day = readonly [year: number, month: number, day: number]
@@ -21,16 +22,22 @@ const dayThenName = /^(?<day>\d\d?)(?:st|nd|rd|th|\.)?[ -](?<month>[a-z]{3,9})\.
 const nameThenDay = /^(?<month>[a-z]{3,9})\.? (?<day>\d\d?)(?:st|nd|rd|th)?,? (?<year>\d{4})(?!\d)/i
 const timeOfDay =
   /^(?:(?:T|,? +)(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?:\s?([ap])m)? ?(Z|UTC|GMT|(?:UTC|GMT)?[+-]\d\d(?::?\d\d)?)?)?(?:\[([\w/+:-]+)\])?$/i
+/** JavaScript prints the name of the zone after the offset. */
+const zoneName = /(?<=GMT[+-]\d{4}) \([^()]*\)$/
 const months = "january february march april may june july august september october november december".split(" ")
 
 const notADate = (text: string): Refusal =>
   new Refusal("is not a date. Write it like 2025-01-31 or 2025-01-31T14:30Z", { text })
 
-const inOrder = (text: string, first: number, second: number, year: number, reading: Reading): Day | Refusal => {
-  const { isObserving, notation } = reading
+const inOrder = (text: string, parts: RegExpExecArray, { isObserving, notation }: Reading): Day | Refusal => {
+  const [first, second, year] = [Number(parts[1]), Number(parts[3]), Number(parts[4])]
+  const separator = parts[2] as DateSeparator
   const shown = first > 12 === second > 12 ? undefined : first > 12 ? "dmy" : "mdy"
-  if (isObserving && shown !== undefined) notation.dateOrders.add(shown)
-  const order = notation.given.dateOrder ?? shown ?? (first === second ? "dmy" : notation.dateOrder())
+  if (isObserving && shown !== undefined) {
+    notation.dateOrders.add(shown)
+    notation.dateSeparators.add(separator)
+  }
+  const order = notation.given.dateOrder ?? shown ?? (first === second ? "dmy" : notation.dateOrderFor(separator))
   if (order === undefined && first <= 12)
     return new Refusal("is ambiguous: the day or the month may be first. Write it like 2025-01-31", {
       text,
@@ -44,8 +51,7 @@ const dayOf = (text: string, reading: Reading): readonly [Day | Refusal, string]
   const iso = yearFirst.exec(text)
   if (iso !== null) return [[Number(iso[1]), Number(iso[3]), Number(iso[4])], text.slice(iso[0].length)]
   const local = yearLast.exec(text)
-  if (local !== null)
-    return [inOrder(text, Number(local[1]), Number(local[3]), Number(local[4]), reading), text.slice(local[0].length)]
+  if (local !== null) return [inOrder(text, local, reading), text.slice(local[0].length)]
   const words = text.replace(weekday, "")
   const named = dayThenName.exec(words) ?? nameThenDay.exec(words)
   if (named === null) return [notADate(text), ""]
@@ -78,7 +84,7 @@ const offsetOf = (text: string): string => {
 const parse = (text: string, reading: Reading): Written | Refusal => {
   const [day, rest] = dayOf(text, reading)
   if (day instanceof Refusal) return day
-  const time = timeOfDay.exec(rest)
+  const time = timeOfDay.exec(rest.replace(zoneName, ""))
   if (time === null) return notADate(text)
   const [midnight, millis] = [midnightOf(day), millisOfDay(time)]
   if (midnight === undefined) return new Refusal("is not a day of the calendar", { text })

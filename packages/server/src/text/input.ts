@@ -77,6 +77,8 @@ export const argument = (text: string): unknown => {
   const json = parseJson(text)
   // JSON with a type tag that does not match is a mistake, and no plain string.
   if (!(json instanceof Refusal) && text.includes('"$weft"')) return json
+  // A hash such as 12e3456 only looks like a number.
+  if (json instanceof LongNumber && !Number.isFinite(Number(text))) return new Readings([text, new Cell(text)], 1)
   return new Readings([json, text, new Cell(text)], /^\s*["{[]/.test(text) ? 0 : 2)
 }
 

@@ -49,6 +49,11 @@ const digitsOf = (text: string, body: string, isWhole: boolean, reading: Reading
   return by[decimal]
 }
 
+/** A spreadsheet shows a number of 12 digits or more as 4.00638E+12, and saves only those digits. */
+const shortened = /^-?\d(?:[.,]\d{1,5})?E\+(?:1[1-9]|[2-9]\d)$/
+
+const lostDigits = (text: string): Refusal => new Refusal("may have lost digits. Write all of them", { text })
+
 /** Returns the number as JavaScript spells it, with all its digits. */
 export const readDecimal = (text: string, isWhole: boolean, reading: Reading): string | Refusal => {
   if (plainInteger.test(text)) return text
@@ -56,9 +61,10 @@ export const readDecimal = (text: string, isWhole: boolean, reading: Reading): s
     if (reading.isObserving) reading.notation.decimals.add("point")
     return text
   }
+  if (isWhole && shortened.test(text)) return lostDigits(text)
   const [, sign, body, exponent = ""] = signed.exec(text) ?? []
   // Nobody separates thousands before an exponent.
-  const mantissa = exponent !== "" && /^\d[.,]\d+$/.test(body!) ? `${body}0000` : body
+  const mantissa = exponent !== "" && /^\d+[.,]\d+$/.test(body!) ? `${body}0000` : body
   const digits = mantissa === undefined ? undefined : digitsOf(text, mantissa, isWhole, reading)
   if (digits === undefined) return new Refusal("is not a number", { text })
   if (digits instanceof Refusal) return digits
@@ -105,9 +111,8 @@ export const toInteger = (decimal: string): string | Refusal => {
   if (plainInteger.test(decimal)) return decimal
   const { digits, power } = scientificOf(decimal)
   if (power < 0) return new Refusal("is not a whole number", { text: decimal })
-  // A spreadsheet shows a long id as 1.23457E+18, and saves only those digits.
-  if (/e/i.test(decimal) && digits.length + power > 15)
-    return new Refusal("may have lost digits. Write all of them", { text: decimal })
+  // Its writer has held it as a floating-point number.
+  if (/e/i.test(decimal) && digits.length + power > 15) return lostDigits(decimal)
   return `${decimal.startsWith("-") ? "-" : ""}${digits || "0"}${"0".repeat(power)}`
 }
 

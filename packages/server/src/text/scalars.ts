@@ -4,7 +4,7 @@ import type * as SchemaAST from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
 import { readInstant, readZoned } from "./dates.ts"
 import { readDuration } from "./durations.ts"
-import { Cell, type Convert, LongNumber, type Reading, readingOf } from "./input.ts"
+import { Cell, type Convert, isObject, LongNumber, type Reading, readingOf } from "./input.ts"
 import { idOf, jsonNodeOf, type Layer, layersOf, literalsOf, representationOf } from "./layers.ts"
 import { readDecimal, toBigDecimal, toInteger, toNumber } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
@@ -83,9 +83,14 @@ const instant = spelled("a date", (text, reading) =>
 )
 const instantAsNumber = spelled("a date", readInstant, wholeNumber)
 
+/** As milliseconds, `20250131` would be a time on the first day of 1970. */
+const dayInDigits = /^(?:19|20)\d\d(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01])$/
+
 /** For a time that the Schema itself writes as milliseconds. */
-const millis: Convert = (input, reading) =>
-  (input instanceof Cell && /^\s*-?\d+\s*$/.test(input.text) ? wholeNumber : instantAsNumber)(input, reading)
+const millis: Convert = (input, reading) => {
+  const text = input instanceof Cell ? input.text.trim() : ""
+  return (/^-?\d+$/.test(text) && !dayInDigits.test(text) ? wholeNumber : instantAsNumber)(input, reading)
+}
 
 const infinite = new Map([
   ["Infinity", "Infinity"],
@@ -107,7 +112,8 @@ export const duration = (asJson: Convert): Convert =>
       if (text.startsWith("{")) return asJson(new Cell(text), reading)
       return infinite.has(text) ? { _tag: infinite.get(text) } : then(readDuration(text, reading), durationJson)
     },
-    (input, reading) => (digitsOf(input) === undefined ? asJson(input, reading) : mismatch("a duration with its unit"))
+    (input, reading) =>
+      isObject(input) && "_tag" in input ? asJson(input, reading) : mismatch("a duration with its unit")
   )
 
 const durationAsText = spelled("a duration", (text, reading) =>

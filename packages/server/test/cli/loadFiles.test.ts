@@ -1,5 +1,5 @@
 /** How `weft load` reads files: their dialects, their columns, and what it says of bad ones. */
-import { Option, Schema } from "effect"
+import { Duration, Option, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap } from "@weft/domain"
 import { aMember, loading, members } from "../support/loading.ts"
@@ -218,6 +218,35 @@ describe("columns", () => {
     ])
   })
 
+  it("name nested fields in any letter case, and leave out a struct whose inner structs are empty", async () => {
+    const { declare, loaded } = loading()
+    const to = Schema.Struct({ homeTown: Schema.Struct({ name: Schema.String }) })
+    const parcels = DMap.make("parcels", { key: Schema.Int, value: Schema.Struct({ to: Schema.NullOr(to) }) })
+    await declare(parcels, 0, { to: null })
+    expect(await loaded(parcels, "key,To.Home Town.Name\n1,Graz\n2,")).toEqual([
+      [1, { to: { homeTown: { name: "Graz" } } }],
+      [2, { to: null }]
+    ])
+  })
+
+  it("fill a duration from one cell", async () => {
+    const { declare, loaded, module } = loading()
+    const delays = DMap.make("delays", { key: Schema.Int, value: Schema.Duration })
+    await declare(delays, 0, Duration.zero)
+    await loaded(delays, "key,delay\n1,90 s")
+    const entries = await loaded(delays, "key,value\n2,1h", ...module(delays))
+    expect(entries.map(([, delay]) => Duration.toSeconds(delay))).toEqual([90, 3600])
+  })
+
+  it("are named on one short line", async () => {
+    const { declare, refused } = loading()
+    const counts = DMap.make("counts", { key: Schema.String, value: Schema.Record(Schema.String, Schema.Int) })
+    await declare(counts, "", {})
+    expect(await refused(counts, `{"key":"a","b\\n${"c".repeat(1000)}":"x"}`)).toMatch(
+      /^Line 1, column b\\u000ac{57}…: Expected a number/
+    )
+  })
+
   it("fill values that are no structs", async () => {
     const { declare, loaded, on, refused } = loading()
     const prices = DMap.make("prices", { key: Schema.String, value: Schema.BigInt })
@@ -265,6 +294,26 @@ it("creates a store and a map for any JSON only if it is told to", async () => {
   expect((await weft("range", "any", "--json")).printed).toBe(
     '{"key":"1","value":{"value":2}}\n{"key":"2","value":{"value":3,"":4}}'
   )
+})
+
+it.each<[string, Schema.Codec<any, any>, unknown]>([
+  ["value", Schema.Struct({ value: Schema.Json }), { value: 1 }],
+  ["key", Schema.Struct({ key: Schema.String, value: Schema.Int }), { key: "b", value: 1 }]
+])("reads what `weft range --json` prints of a struct with the field %s", async (_, value, one) => {
+  const { loaded, on, weft } = loading()
+  const settings = DMap.make("settings", { key: Schema.String, value })
+  await on(settings.set("a", one))
+  const { printed } = await weft("range", "settings", "--json")
+  await on(settings.remove("a"))
+  expect(await loaded(settings, printed)).toEqual([["a", one]])
+})
+
+it("reads a JSON object whose only field is `value`", async () => {
+  const { declare, loaded, refused } = loading()
+  const gauges = DMap.make("gauges", { key: Schema.String, value: Schema.Struct({ value: Schema.Int }) })
+  await declare(gauges, "", { value: 0 })
+  expect(await loaded(gauges, '{"key":"a","value":1}')).toEqual([["a", { value: 1 }]])
+  expect(await refused(gauges, '{"key":"b","value":1}', "--ignore", "value")).toContain('no column for "value"')
 })
 
 it("reads what `weft query --csv` writes", async () => {

@@ -54,6 +54,8 @@ describe("a number", () => {
     ["12,34,567", 1_234_567],
     ["1.234E+03", 1234],
     ["1,5e-3", 0.0015],
+    ["12,345e3", 12_345],
+    ["4.00638E+12", 4_006_380_000_000],
     ["-0.00", 0],
     ["3.14159265358979323846", Math.PI],
     ["9007199254740992", 2 ** 53],
@@ -109,6 +111,7 @@ describe("a date", () => {
     ["0033-01-01", at("0033-01-01")],
     ["-000001-01-01T00:00:00.000Z", at("-000001-01-01T00:00:00.000Z")],
     ["Fri, 31 Jan 2025 14:30:00 GMT", at("2025-01-31T14:30Z")],
+    ["Fri Jan 31 2025 14:30:00 GMT+0100 (Central European Standard Time)", at("2025-01-31T13:30Z")],
     ["2025-01-31 14:30:00.123456+01", at("2025-01-31T13:30:00.123Z")],
     ["2025-01-31T14:30:00.5-0530", at("2025-01-31T20:00:00.500Z")],
     ["1/31/2025 12:05 AM UTC", at("2025-01-31T00:05Z")],
@@ -134,6 +137,7 @@ describe("a date", () => {
 
   it("is settled by its column or by the option", () => {
     expect(column(S.Date, ["03.04.2025", "31.01.2025"])[0]).toEqual(at("2025-04-03"))
+    expect(column(S.Date, ["03/04/2025", "31.01.2025"])[0]).toEqual(refused("[dateOrder]"))
     expect(column(S.Date, ["03/04/2025", "1/31/2025"])[0]).toEqual(at("2025-03-04"))
     expect(column(S.Date, ["03/04/2025", "1/31/2025", "31/1/2025"])[0]).toEqual(refused("[dateOrder]"))
     expect(column(S.Date, ["03/04/2025", "1/31/2025"], { dateOrder: "dmy" })).toEqual([
@@ -215,6 +219,14 @@ it.each<[string, Any, string, unknown]>([
   ["bigint", S.BigIntFromString, "-1.2e3", -1200n],
   ["bigint", S.BigInt, "1.5", refused("not a whole number")],
   ["bigint", S.BigInt, "1.23457E+18", refused("may have lost digits")],
+  ["bigint", S.BigInt, "1.2345678e18", refused("may have lost digits")],
+  ["integer", S.Int, "4,00638E+12", refused("may have lost digits")],
+  ["integer", S.Int, "4.006381333931E+12", 4_006_381_333_931],
+  ["time as a number", S.DateFromMillis, "20250131", refused("not a date")],
+  ["time as a number", S.DateFromMillis, "86400000", at("1970-01-02")],
+  ["nullable", S.NullOr(S.String), " ", " "],
+  ["option", S.Option(S.String), " ", Option.some(" ")],
+  ["option", S.Option(S.Int), " ", Option.none()],
   ["decimal", S.BigDecimal, "1.234,10", decimal("1234.10")],
   ["decimal", S.BigDecimalFromString, " ", refused("empty")],
   ["decimal", S.BigDecimal, "1e999999999", refused("exponent")],
@@ -283,6 +295,11 @@ describe("a row", () => {
     expect(row(Person, { name: "Ada", note: "", age: " ", visits: "" })).toStrictEqual(
       new Person({ name: "Ada", visits: 1 })
     ))
+
+  it("keeps a string of spaces", () => expect(row(Person, { name: "Ada", note: " " })).toMatchObject({ note: " " }))
+
+  it("lacks the entries of a record whose cells are empty", () =>
+    expect(row(S.Record(S.String, S.Int), { a: "1", b: "" })).toStrictEqual({ a: 1 }))
 
   it("is refused at its field", () => {
     expect(row(Person, { name: "" })).toEqual(refused("name: "))
@@ -380,6 +397,12 @@ it.each<[Any, string, unknown]>([
   [S.String, '{"$weft":"bigint","value":"1"}', refused("Expected a string")],
   [S.NullOr(S.String), "", ""],
   [S.Json, "hello", "hello"],
+  [S.Json, "12e3456", "12e3456"],
+  [S.Finite, "12e3456", refused("rounded")],
+  [S.Json, '{"$weft":"literal","value":{"$weft":"Date","value":"31.1.2025"}}', { $weft: "Date", value: "31.1.2025" }],
+  [S.Union([S.BigInt, S.String]), "5", "5"],
+  [S.Union([S.BigDecimal, S.String]), "1234567890.1234567", "1234567890.1234567"],
+  [S.Union([S.BigInt, S.Date]), "5", 5n],
   [S.Finite, "1.234", 1.234],
   [S.Finite, "1,234", refused("ambiguous")],
   [S.Date, "3", refused("not a date")],

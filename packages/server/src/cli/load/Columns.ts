@@ -4,8 +4,9 @@
  */
 import * as Result from "effect/Result"
 import { maxValueDepth } from "@weft/domain/core/commits/Limits"
+import { isObject } from "../../text/input.ts"
 import type { Path } from "../../text/Refusal.ts"
-import { Cell, type Reader } from "../../text/TypedText.ts"
+import { Cell, type Field, type Reader, Readings } from "../../text/TypedText.ts"
 import { quoted } from "./Problem.ts"
 
 /** What the map and the options say about columns. */
@@ -37,10 +38,21 @@ const indexIn = (names: ReadonlyArray<string>, name: string): number => {
   return similar.length === 1 ? names.indexOf(similar[0]!) : -1
 }
 
+/** Spells the steps of a path as the fields do. A step that names no field stays as it is. */
+const pathIn = (fields: ReadonlyArray<Field>, [step, ...rest]: ReadonlyArray<string>): ReadonlyArray<string> => {
+  if (step === undefined) return []
+  const names = fields.map(({ name }) => name)
+  const field = fields[indexIn(names, step)]
+  return field === undefined ? [step, ...rest] : [field.name, ...pathIn(field.fields(), rest)]
+}
+
 const listOf = (names: ReadonlyArray<string>): string =>
   names.slice(0, 20).map(quoted).join(", ") + (names.length > 20 ? ", …" : "")
 
 const isBlank = (input: unknown): boolean => input instanceof Cell && input.text === ""
+
+const isAllBlank = (input: unknown): boolean =>
+  isObject(input) ? Object.values(input).every(isAllBlank) : isBlank(input)
 
 const nested = (path: ReadonlyArray<string>, input: unknown): unknown =>
   path.reduceRight((inner, name) => ({ [name]: inner }), input)
@@ -68,6 +80,14 @@ export class Columns {
     this.names = names
     this.wanted = wanted
     const known = wanted.value.fields.map(({ name }) => name)
+    const hasOptions = wanted.key.length + wanted.rename.length + wanted.ignore.length > 0
+    if (!wanted.isTable && !hasOptions && names.join() === "key,value") {
+      this.key = [0]
+      this.paths.set(1, [])
+      // `weft range` prints the whole value. `weft query` prints its fields, and `value` may be the only one.
+      this.valueFrom = ([, value]) => (known.includes("value") ? new Readings([value, { value }], 0) : value)
+      return
+    }
     const keyNames = wanted.key.length > 0 ? wanted.key : this.keyOfQuery(known)
     this.key = keyNames.map((name) => indexIn(names, name))
     this.matches += this.key.filter((at) => at !== -1).length
@@ -96,9 +116,8 @@ export class Columns {
     for (const [at, column] of this.names.entries()) {
       if ((isTable && column === "") || indexIn(ignore, column) !== -1) continue
       const name = rename[indexIn(renamed, column)]?.[1] ?? column
-      const [first, ...rest] = indexIn(known, name) === -1 ? name.split(".", maxValueDepth + 1) : [name]
-      const field = known[indexIn(known, first!)]
-      if (field !== undefined) this.assign(at, [field, ...rest])
+      const path = pathIn(value.fields, indexIn(known, name) === -1 ? name.split(".", maxValueDepth + 1) : [name])
+      if (known.includes(path[0]!)) this.assign(at, path)
       else if (!this.key.includes(at)) others.push([at, name])
     }
     this.matches += this.paths.size
@@ -153,11 +172,11 @@ export class Columns {
     }))
     // Copying is fast, and a field named `__proto__` stays a field.
     const template: Readonly<Record<string, unknown>> = Object.fromEntries(parts.map(({ name }) => [name, null]))
-    const mayBeAbsent = path.length > 0 && this.accepts(path, new Cell(""))
+    const mayBeAbsent = this.wanted.isTable && path.length > 0 && this.accepts(path, new Cell(""))
     return (inputs) => {
       const object = { ...template }
       for (const { from, name } of parts) object[name] = from(inputs)
-      return mayBeAbsent && Object.values(object).every(isBlank) ? new Cell("") : object
+      return mayBeAbsent && isAllBlank(object) ? new Cell("") : object
     }
   }
 
