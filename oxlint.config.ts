@@ -47,7 +47,7 @@ const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
     "@weft/backends",
     "@weft/tuplespace",
     "@duckdb/node-api",
-    "csv-parse"
+    "papaparse"
   ],
   "apps/demo": [...node, "@weft/"],
   "apps/billing": [...node, "@weft/", "jose"]

@@ -86,7 +86,7 @@ export const checkBundles = async (
       "@effect/platform-node",
       "@effect/sql-pg",
       "@redis/client",
-      "csv-parse",
+      "papaparse",
       "koffi"
     ])
     const expected = await startServers(more !== undefined, stops)

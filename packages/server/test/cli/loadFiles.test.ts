@@ -70,6 +70,8 @@ it.each(
     "a title": `Members, "all" of them,,,,,\n\n${clean}`,
     "a German spreadsheet": `\uFEFF${german.join("\r\n")}\r\n`,
     "CRLF, also within a cell": clean.replaceAll("\n", "\r\n"),
+    "CRLF in some rows": `${header}\n${rows.join("\r\n")}\r\n`,
+    "a space after the last quote": `${clean.trim()} `,
     "sep=;": `sep=;\n${german.join("\n")}`,
     tabs: german.join("\r").replaceAll(/;(?! )/g, "\t"),
     "spaces after commas": clean.replaceAll(/,(?! )/g, ", "),
@@ -155,6 +157,8 @@ describe("problems", () => {
       /^Line 2, .*\nLine 3, column a: A quote is never closed/
     )
     expect(await refused(texts, 'key,a\n1,"open\n2,"x"\n')).toMatch(/^Line 2, column a: .*quote is not closed/)
+    expect(await refused(texts, 'key,a,b\n1, ",x"')).toMatch(/^Line 2, column a: Remove the space before its quote/)
+    expect(await refused(texts, "key,a,b\n1,x\r2,y")).toMatch(/^Line 2, column a: A cell has a carriage return/)
     expect(await refused(texts, `key,a\n1,x${",".repeat(30_000)}y`)).toMatch(/^Line 2: The row has 20000 cells or more/)
     expect(await refused(texts, "1,x\nkey,a\n2,y")).toMatch(/^Line 1: This row is above the header/)
     expect(await refused(texts, "1,x\n2,y", "--key", "id")).toMatch(/^Line 1: No line names the columns/)
@@ -266,9 +270,11 @@ describe("columns", () => {
   it("lose the spaces around text that has no quotes, unless that is turned off", async () => {
     const { loaded } = await withTexts()
     await loaded(texts, 'key,a,b\n1, x ," y "')
-    expect(await loaded(texts, "key,a\n2, x ", "--keep-spaces")).toEqual([
+    await loaded(texts, 'key,a,b\n3, """x"", ""y"", ", ""')
+    expect(await loaded(texts, "key,a\n2, x \r\n", "--keep-spaces")).toEqual([
       ["1", { a: "x", b: " y " }],
-      ["2", { a: " x " }]
+      ["2", { a: " x " }],
+      ["3", { a: '"x", "y", ', b: "" }]
     ])
   })
 })
@@ -284,6 +290,15 @@ it("reads a quote within a cell as text, and a cell of many lines", async () => 
     ["2", { a: long }],
     ["3", { a: "" }]
   ])
+})
+
+it("reads a line that the parser gets in steps, wherever a step ends", async () => {
+  const { loaded } = await withTexts()
+  const end = '""" , ""\n'
+  for (let i = 1; i <= end.length; i++) {
+    const a = "x".repeat(512 * 1024 - 3 - i)
+    expect(await loaded(texts, `key,a,b\n1,"${a}${end}`, "--overwrite")).toEqual([["1", { a: `${a}"`, b: "" }]])
+  }
 })
 
 it("creates a store and a map for any JSON only if it is told to", async () => {

@@ -7,7 +7,7 @@ import type { Input } from "../input.ts"
 import { formulaStart } from "../query/formats.ts"
 import type { Wanted } from "./Columns.ts"
 import { findHeader, type Header, maxHeadLength } from "./csvHeader.ts"
-import { type CsvRecord, maxCells, recordsOf } from "./csvRecords.ts"
+import { type CsvRecord, recordsOf } from "./csvRecords.ts"
 import { type Block, blocksOf, countLineEnds } from "./lines.ts"
 import { mask, masked, type Problem, quoted } from "./Problem.ts"
 import type { Source, TextRow } from "./Source.ts"
@@ -62,7 +62,7 @@ class Table {
   rowOf(record: CsvRecord): TextRow | Problem | undefined {
     const { cells, line } = record
     const { columns } = this.header
-    if (cells.length < maxCells && cells.every(isEmpty)) return undefined
+    if (cells.every(isEmpty)) return undefined
     if (columns.names.every((name, i) => name === cells[i]?.trim())) return undefined
     const misfit = this.misfit(record)
     if (misfit !== undefined) return { line, cause: misfit }
@@ -83,7 +83,6 @@ class Table {
   private misfit(record: CsvRecord): string | undefined {
     const { length } = record.cells
     const advice = `A cell that has a ${quoted(this.header.delimiter)} needs quotes`
-    if (length === maxCells) return `The row has ${maxCells} cells or more`
     if (length < this.width) return `The row has ${length} cells, but the header has ${this.width}`
     if (length > this.width && !record.cells.slice(this.width).every(isEmpty))
       return `The row has ${length} cells, but the header names ${this.width}. ${advice}`
@@ -122,8 +121,8 @@ export const csv = Effect.fnUntraced(function* (input: Input, wanted: Wanted, op
   const notations = columns.names.map(() => new Notation({ ...options, prefersPoint: delimiter === "," }))
   const records = recordsOf(
     blocks,
+    { line: header.line, names: columns.names },
     { delimiter, trims: !options.keepsSpaces, marksEmptyStrings },
-    columns.names,
     limits
   )
   const rows = Stream.suspend(() => {

@@ -1,15 +1,9 @@
-/**
- * Splits CSV into records, and finds the line of each.
- *
- * `csv-parse` reads about 30 MB a second, so it alone takes as long as the store needs to write the rows. It therefore
- * gets only the records that have a cell in quotes, and the others are split at their delimiters. A record ends at the
- * first line end outside such a cell.
- */
-import { type CsvError, parse } from "csv-parse/sync"
-import * as Result from "effect/Result"
+/** Reads the records of CSV with Papa Parse, and adds what that does not tell: their lines, and which cells had quotes. */
+/// <reference lib="es2025.regexp" />
 import * as Stream from "effect/Stream"
+import Papa from "papaparse"
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import { type Block, countLineEnds, maxRowLength, tooLong } from "./lines.ts"
+import { type Block, countLineEnds, lineEnd, maxRowLength, tooLong } from "./lines.ts"
 import { Unreadable } from "./Problem.ts"
 
 /** `null` stands for `""`, if the dialect tells that from an empty cell. */
@@ -27,131 +21,141 @@ export interface Dialect {
   readonly marksEmptyStrings: boolean
 }
 
-/** More than a spreadsheet has. A record is split no further, so that one of millions can't fill the memory. */
-export const maxCells = 20_000
-
-const emptyString = /(?:^|[^"\w])""(?:$|[^"\w])/
-
-/** Returns the cells of each record. */
-export const parseRecords = (text: string, dialect: Dialect): Result.Result<ReadonlyArray<Cells>, CsvError> =>
-  Result.try({
-    try: () =>
-      parse(text, {
-        delimiter: dialect.delimiter,
-        trim: dialect.trims,
-        record_delimiter: "\n",
-        relax_column_count: true,
-        ignore_last_delimiters: maxCells,
-        // This makes the parser several times slower.
-        ...(dialect.marksEmptyStrings &&
-          emptyString.test(text) && { cast: (cell, { quoting }) => (quoting && cell === "" ? null : cell) })
-      }),
-    // The cast is right, because the parser throws nothing else with these options.
-    catch: (error) => error as CsvError
-  })
-
-const causeOf = ({ code }: CsvError): string => {
-  const advice = 'Put the cell in quotes, and write each quote within it twice, as in "a 5"" disk"'
-  if (code === "CSV_QUOTE_NOT_CLOSED") return "A quote is never closed"
-  if (code === "INVALID_OPENING_QUOTE") return `A cell has a quote, but does not begin with one. ${advice}`
-  return `A cell goes on after its closing quote, or a quote is not closed. ${advice}`
+interface Fault {
+  readonly cause: string
+  /** The index of its cell. */
+  readonly cell?: number
+  /** Whether more text may mend it. */
+  readonly isOpen?: boolean
 }
 
-interface RecordText extends Block {
-  readonly hasQuotes: boolean
+/** More than a spreadsheet has. */
+const maxCells = 20_000
+
+/** The parser keeps each cell and each error of a record. So it gets a long one in steps, until one shows a fault. */
+const stepLength = 512 * 1024
+
+const advice = 'Put the cell in quotes, and write each quote within it twice, as in "a 5"" disk"'
+
+const faultOf = ({ code }: Papa.ParseError, cell: number): Fault =>
+  code === "MissingQuotes"
+    ? { cell, cause: "A quote is never closed", isOpen: true }
+    : { cell, cause: `A cell goes on after its closing quote, or a quote is not closed. ${advice}` }
+
+/**
+ * The parser takes a quote after a space for text. This removes such spaces from whole lines, except before a quote
+ * that is doubled or may close a cell: only there can they be within a cell.
+ */
+const withoutPadding = (lines: string, { delimiter }: Dialect): string => {
+  if (!lines.includes('"')) return lines
+  const end = `\\n${RegExp.escape(delimiter)}`
+  return lines.replace(new RegExp(`(^|[${end}])[^\\S\\r${end}]+(?="(?:"")*(?!"|\\s*(?:[${end}]|$)))`, "g"), "$1")
 }
 
-/** Finds the ends of records. Its results have no line end. */
-class Cutter {
-  /** The beginning of a record whose quote is still open. */
-  open: RecordText | undefined
-  /** That of the first record. */
-  lineEnd: string | undefined
-  private readonly delimiter: string
+const lengthInQuotes = (cell: string): number => {
+  let length = cell.length + 2
+  for (let at = cell.indexOf('"'); at !== -1; at = cell.indexOf('"', at + 1)) length++
+  return length
+}
 
-  constructor(delimiter: string) {
-    this.delimiter = delimiter
-  }
-
-  /** Any other quote is text, as in `5" disk`. */
-  private beginsCell(text: string, quote: number): boolean {
-    let at = quote - 1
-    while (at >= 0 && text[at] !== this.delimiter && /[^\S\r\n]/.test(text[at]!)) at--
-    return at < 0 || `${this.delimiter}\r\n`.includes(text[at]!)
-  }
-
-  cut({ line: firstLine, text }: Block): Array<RecordText> {
-    const records: Array<RecordText> = []
-    const special = /["\r\n]/g
-    let { line, text: before } = this.open ?? { line: firstLine, text: "" }
-    let isQuoted = this.open !== undefined
-    let hasQuotes = isQuoted
-    let start = 0
-    for (let at = 0; start < text.length;) {
-      special.lastIndex = at
-      const found = isQuoted ? text.indexOf('"', at) : special.test(text) ? special.lastIndex - 1 : text.length
-      if (found === -1) break
-      at = found + (text.startsWith("\r\n", found) ? 2 : 1)
-      if (text[found] === '"') {
-        if (isQuoted && text[at] === '"') at++
-        else isQuoted = !isQuoted && this.beginsCell(text, found)
-        hasQuotes ||= isQuoted
-        continue
-      }
-      const record = before + text.slice(start, found)
-      records.push({ line, text: record, hasQuotes })
-      this.lineEnd ??= text.slice(found, at)
-      line += 1 + (hasQuotes ? countLineEnds(record) : 0)
-      before = ""
-      hasQuotes = false
-      start = at
+/** `record` is what the parser has found in `text` from `start` on. */
+const cellsOf = (
+  text: string,
+  start: number,
+  record: Papa.ParseStepResult<Array<string>>,
+  dialect: Dialect
+): Cells | Fault => {
+  const { data, errors } = record
+  if (data.length >= maxCells) return { cause: `The row has ${maxCells} cells or more` }
+  const emptyString = dialect.marksEmptyStrings ? null : ""
+  const cells: Array<string | null> = []
+  let at = start
+  for (const cell of data) {
+    if (errors[0]?.index === at + 1) return faultOf(errors[0], cells.length)
+    if (text[at] === '"') {
+      cells.push(cell === "" ? emptyString : cell)
+      at = text.indexOf(dialect.delimiter, at + lengthInQuotes(cell)) + 1
+      continue
     }
-    this.open = isQuoted ? { line, text: before + text.slice(start), hasQuotes } : undefined
-    return records
+    const trimmed = cell.trim()
+    at += cell.length + 1
+    if (trimmed === '""') cells.push(emptyString)
+    else if (trimmed[0] === '"')
+      return { cell: cells.length, cause: "Remove the space before its quote", isOpen: at === text.length }
+    else if (trimmed.includes("\r")) return { cell: cells.length, cause: `A cell has a carriage return. ${advice}` }
+    else cells.push(dialect.trims ? trimmed : cell.replace(/\r$/, ""))
   }
+  return cells
 }
 
-/** `blocks` begin with the header, whose cells are `names`. */
+/** Returns the records up to the first that has a fault or lacks its line end, and the rest from there on. */
+const parse = (block: Block, dialect: Dialect) => {
+  // The parser would drop a BOM at the start, which moves its offsets, and refuse a space after a quote at the end.
+  const text = `\n${block.text}\n`
+  const records: Array<CsvRecord> = []
+  let fault: Fault | undefined
+  let [start, line] = [0, block.line - 1]
+  Papa.parse<Array<string>>(text, {
+    delimiter: dialect.delimiter,
+    newline: "\n",
+    fastMode: false,
+    step: (record, parser) => {
+      const cells = cellsOf(text, start, record, dialect)
+      const end = record.meta.cursor
+      if ("cause" in cells) fault = cells
+      if ("cause" in cells || end === text.length) return parser.abort()
+      if (end > start + 1) records.push({ line, cells })
+      line += countLineEnds(text.slice(start, end))
+      start = end
+    }
+  })
+  return { records, fault, rest: { line, text: text.slice(start, -1) } }
+}
+
+/** Returns no cells unless the line is a valid record. */
+export const cellsOfLine = (line: string, delimiter: string): ReadonlyArray<string> => {
+  const dialect = { delimiter, trims: true, marksEmptyStrings: false }
+  const { records } = parse({ line: 1, text: withoutPadding(`${line}\n`, dialect) }, dialect)
+  return records[0]?.cells.map((cell) => cell ?? "") ?? []
+}
+
+const inSteps = (text: string): ReadonlyArray<string> =>
+  Array.from({ length: Math.ceil(text.length / stepLength) }, (_, i) =>
+    text.slice(i * stepLength, (i + 1) * stepLength)
+  )
+
+/** `blocks` begin with the header, which is on `line`, and whose cells are `names`. */
 export const recordsOf = <E>(
   blocks: Stream.Stream<Block, E>,
+  header: { readonly line: number; readonly names: ReadonlyArray<string> },
   dialect: Dialect,
-  names: ReadonlyArray<string>,
   limits: Limits
-): Stream.Stream<ReadonlyArray<CsvRecord>, E | Unreadable> => {
-  const split = (text: string): Cells => {
-    const cells = text.split(dialect.delimiter, maxCells)
-    return dialect.trims ? cells.map((cell) => cell.trim()) : cells
-  }
-  const read = (records: Array<RecordText>, lineEnd = "\n"): Stream.Stream<ReadonlyArray<CsvRecord>, Unreadable> => {
-    const quoted = records.filter(({ hasQuotes }) => hasQuotes)
-    // A program that converts the line ends of a file also converts those within its cells.
-    const joined = quoted.map(({ text }) => (lineEnd === "\n" ? text : text.replaceAll(lineEnd, "\n"))).join("\n")
-    const parsed = quoted.length === 0 ? Result.succeed([]) : parseRecords(joined, dialect)
-    if (Result.isFailure(parsed)) {
-      const bad = quoted[Number(parsed.failure["records"])]!
-      const problem = { line: bad.line, column: names[Number(parsed.failure["index"])], cause: causeOf(parsed.failure) }
-      return Stream.concat(
-        read(records.slice(0, records.indexOf(bad)), lineEnd),
-        Stream.fail(new Unreadable({ problem }))
-      )
+): Stream.Stream<ReadonlyArray<CsvRecord>, E | Unreadable> =>
+  Stream.suspend(() => {
+    let ending: string | undefined
+    const prepare = ({ text }: Block): string => {
+      ending ??= lineEnd.exec(text)?.[0] ?? "\n"
+      // A program that converts the line ends of a file also converts those within its cells.
+      return withoutPadding(ending === "\n" ? text : text.replaceAll(ending, "\n"), dialect)
     }
-    let next = 0
-    return Stream.succeed(
-      records.map((each) => ({ line: each.line, cells: each.hasQuotes ? parsed.success[next++]! : split(each.text) }))
-    )
-  }
-  return Stream.suspend(() => {
-    const cutter = new Cutter(dialect.delimiter)
-    const ofBlock = (block: Block) => {
-      const records = read(cutter.cut(block), cutter.lineEnd)
-      const { open } = cutter
-      return open !== undefined && open.text.length > maxRowLength(limits)
-        ? Stream.concat(records, Stream.fail(tooLong(open.line, limits, ". Perhaps a quote is not closed")))
-        : records
+    let rest: Block = { line: header.line, text: "" }
+    // An unfinished record is parsed again from its start, so that waits until it has grown.
+    let dueLength = 0
+    const read = (more: string, isLast: boolean): Stream.Stream<ReadonlyArray<CsvRecord>, Unreadable> => {
+      rest = { line: rest.line, text: rest.text + more }
+      if (!isLast && rest.text.length < dueLength) return Stream.empty
+      const { fault, records, rest: left } = parse(rest, dialect)
+      const { line, text } = (rest = left)
+      dueLength = text.length + Math.min(text.length, 2 * stepLength)
+      const fail = (error: Unreadable) => Stream.concat(Stream.succeed(records), Stream.fail(error))
+      if (fault !== undefined && (isLast || !fault.isOpen))
+        return fail(new Unreadable({ problem: { line, column: header.names[fault.cell ?? -1], cause: fault.cause } }))
+      if (text.length > maxRowLength(limits)) return fail(tooLong(line, limits, ". Perhaps a quote is not closed"))
+      return Stream.succeed(records)
     }
-    return Stream.concat(
-      Stream.flatMap(blocks, ofBlock),
-      Stream.suspend(() => read(cutter.open === undefined ? [] : [cutter.open]))
+    return blocks.pipe(
+      Stream.flatMap((block) => Stream.fromIterable(inSteps(prepare(block)))),
+      Stream.flatMap((text) => read(text, false)),
+      Stream.concat(Stream.suspend(() => read("\n", true)))
     )
   })
-}
