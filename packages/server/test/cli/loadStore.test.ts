@@ -1,10 +1,12 @@
 /** What `weft load` does with the store: existing keys, indexes, times to live, limits, and the running application. */
 import { appendFileSync } from "node:fs"
 import * as NodeServices from "@effect/platform-node/NodeServices"
-import { Console, Context, Effect, Fiber, Layer, Option, Schema, SchemaGetter, Stream } from "effect"
+import { Console, Context, Effect, Fiber, Layer, Option, Redacted, Schema, SchemaGetter, Stream } from "effect"
 import { describe, expect, it } from "vitest"
+import * as Backends from "@weft/backends/Backends"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { DMap, Partitions, Store } from "@weft/domain"
+import { Backend } from "@weft/domain/Backend"
 import { Loader, type OnExisting } from "@weft/domain/internal/Loader"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { openInput, temporaryFile } from "../../src/cli/input.ts"
@@ -126,6 +128,31 @@ describe("--module", () => {
     expect(await refused(people, twin, ...module(people))).toContain("entry 1 has the same key")
   })
 
+  it("changes nothing in a dry run, which still checks a new unique index", async () => {
+    const { load, module, on, store } = loading()
+    const plain = DMap.make("users", options)
+    const version = () =>
+      Backend.use((backend) => backend.read({ keys: [], ranges: [] })).pipe(
+        Effect.map((reply) => reply.version),
+        Effect.provide(Backends.layer(store)),
+        Effect.runPromise
+      )
+    const dryRun = async (...rows: Array<string>) => {
+      const before = await version()
+      const { errors } = await load(users, table(...rows), "--dry-run", ...module(users))
+      expect(await version()).toBe(before)
+      return errors
+    }
+    await on(words.set(1, "one"))
+    expect(await dryRun("2,b,York,1")).toBe("This was a dry run. Nothing was written.\n")
+    expect(await dryRun("2,b,York,1", "3,b,York,1")).toContain("Line 2 has the same key")
+    await on(plain.set(1, ada))
+    expect(await dryRun("2,b,York,1")).toContain('"email" lacks entries')
+    await on(users.set(1, ada))
+    expect(await dryRun("2,b,York,1")).not.toContain("lacks entries")
+    expect(await dryRun("2,ada@example.org,York,1")).toContain("entry 1 has the same key")
+  })
+
   it("gives the Schema its code and its services", async () => {
     const Prefix = Context.Reference("Prefix", { defaultValue: () => "none:" })
     const Sealed = Schema.String.pipe(
@@ -185,6 +212,52 @@ it("keeps the limits of a served store, and fits its pages into them", () =>
         (yield* load(Array.from({ length: 200 }, (_, i) => `${i},${"v".repeat(i * 4 + 1)}`).join("\n"))).exitCode
       ).toBe(0)
       expect((yield* weft("range", "notes", "--json", "--limit", "999")).printed.split("\n")).toHaveLength(201)
+    })
+  ))
+
+it("needs only the permissions for its map", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeedContext(yield* Layer.build(MemoryBackend.layer()))
+      const port = yield* serve({ token: Redacted.make("admin"), users: { shop: Redacted.make("shop") } }, backend)
+      yield* Effect.provide(users.set(1, ada), Store.layer(backend))
+      const { file } = loading()
+      const weft = (token: string, ...args: Array<string>) =>
+        Effect.promise(() => runWeft({ WEFT_TOKEN: token })(...args, "--store", `weft://127.0.0.1:${port}`))
+      const grant = (rights: object) => weft("admin", "set", "--create", "weft.rights", "shop", JSON.stringify(rights))
+      const load = (...flags: Array<string>) => weft("shop", "load", "users", file(table("2,b,York,1")), ...flags)
+      yield* grant({ read: ["users"] })
+      expect(yield* load("--dry-run")).toMatchObject({ exitCode: 0 })
+      expect((yield* load()).errors).toMatch(/"shop" may not .* No row was written/)
+      yield* grant({ write: ["users"] })
+      expect(yield* load()).toMatchObject({ exitCode: 0 })
+      expect(yield* Effect.provide(users.by.email.keys({ equals: "b" }), Store.layer(backend))).toEqual([2])
+    })
+  ))
+
+it("reads few huge values at a time when short rows replace them", () =>
+  run(
+    Effect.gen(function* () {
+      const memory = Context.get(yield* Layer.build(MemoryBackend.layer()), Backend)
+      const huge = Array.from({ length: 48 }, (_, key) => [key, "x".repeat(300_000)] as const)
+      yield* Effect.provide(words.setMany(huge), Store.layer(Layer.succeed(Backend, memory)))
+      let most = 0
+      const counting = new Proxy(memory, {
+        get: (target, name) =>
+          name === "read"
+            ? (request: Parameters<typeof memory.read>[0]) => {
+                most = Math.max(most, request.keys.length)
+                return target.read(request)
+              }
+            : Reflect.get(target, name)
+      })
+      const url = `weft://127.0.0.1:${yield* serve({}, Layer.succeed(Backend, counting))}`
+      const rows = loading().file(["key,value", ...huge.map(([key]) => `${key},y`)].join("\n"))
+      const { printed } = yield* Effect.promise(() =>
+        runWeft({})("load", "words", rows, "--overwrite", "--json", "--store", url)
+      )
+      expect(JSON.parse(printed).replaced).toBe(48)
+      expect(most).toBeLessThan(24)
     })
   ))
 

@@ -23,14 +23,18 @@ import { expiryOf, hasSameContent, withExpiry } from "../../core/values/ValueMet
 import { type Collection, isExpiredNow } from "../../data/collections/base/Collection.ts"
 import * as Description from "../../data/collections/base/Description.ts"
 import type { Placement } from "../../data/collections/base/Placement.ts"
+import { stateOfIndex } from "../../data/collections/map/checks/indexProblems.ts"
 import type { DMap } from "../../data/collections/map/DMap.ts"
 import type { MapIndexes } from "../../data/collections/map/indexes/MapIndexes.ts"
 import { formatEntry, type IndexCells } from "../../data/collections/map/stored/IndexCells.ts"
+import { rangeWithin } from "../../data/collections/map/stored/IndexRegistry.ts"
 import type { Partition } from "../../stm/client/StoreClient.ts"
 import { schemaContextOf } from "../../stm/engine/Engine.ts"
 import { limitsOf } from "../../stm/kernel/refusals.ts"
+import type { Opening } from "../../stm/kernel/OperationSpec.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { evictAtEnd } from "../../stm/operations/evictAtEnd.ts"
+import { PageLength } from "../../stm/store/PageLength.ts"
 import { SeenKeys } from "./SeenKeys.ts"
 import { indexesOf, withStoredIndexes } from "./storedIndexes.ts"
 
@@ -49,6 +53,8 @@ export interface Entry {
   readonly value: Value
   /** The version of the entry that it replaces, or 0. Negative if that entry expires, and so may vanish by itself. */
   readonly seen: Version
+  /** The size of the value that it replaces, which `write` must read. */
+  readonly replacedBytes?: number | undefined
 }
 
 export interface Problem {
@@ -68,9 +74,16 @@ export type Outcome = "added" | "replaced" | "unchanged" | "kept" | "changed"
 interface Candidate extends Entry {
   readonly decoded: unknown
   seen: Version
+  replacedBytes: number
   /** The cells of its unique keys, each with its index. */
   claims: ReadonlyArray<readonly [IndexCells<any, any>, Key]>
   result: Outcome | Problem
+}
+
+/** A dry run uses the indexes as they are. It builds none, and records nothing of the map's Schema. */
+interface DryRun {
+  readonly opening: Opening<any>
+  readonly states: ReadonlyArray<{ readonly index: IndexCells<any, any>; readonly isComplete: boolean }>
 }
 
 const noClaims: Candidate["claims"] = []
@@ -90,15 +103,20 @@ export class Loader {
   readonly limits: Limits
   /** The indexes and totals that this process can't update. Their next reader does that. */
   readonly leftToReaders: ReadonlyArray<string>
+  /** The unique indexes that lack entries of the map, so that a dry run can miss a duplicate. */
+  readonly incomplete: ReadonlyArray<string>
   private readonly base: Collection<any>
   private readonly indexes: MapIndexes<any, any>
   private readonly placement: Placement<any>
   private readonly partition: Partition | undefined
   private readonly onExisting: OnExisting
+  private readonly dryRun: DryRun | undefined
+  /** Short rows may have the keys of huge values. */
+  private readonly lengths = new PageLength(1024)
   /** Has the cells of entries and of unique keys. */
   private seen = new SeenKeys()
 
-  private constructor(tx: TxView, map: DMap<any, any, any>, onExisting: OnExisting) {
+  private constructor(tx: TxView, map: DMap<any, any, any>, onExisting: OnExisting, dryRun?: DryRun) {
     this.indexes = indexesOf(map)
     this.base = this.indexes.base
     this.placement = Description.of(map)!.placement!
@@ -106,13 +124,28 @@ export class Loader {
     this.limits = limitsOf(tx)
     this.leftToReaders = [...new Set(this.undeclared(tx).map(({ name }) => name))]
     this.partition = this.partitionIn(tx)
+    this.dryRun = dryRun
+    const incomplete = dryRun?.states.filter(({ index, isComplete }) => index.isUnique && !isComplete) ?? []
+    const isAffected = incomplete.length > 0 && tx.peek({ ...rangeWithin(this.base.items), limit: 1 }).length > 0
+    this.incomplete = isAffected ? incomplete.map(({ index }) => index.name) : []
     this.refuseUncheckedIndex(tx)
   }
 
   /** `map` is the application's handle, or one of the catalog. Fails if only the former can load this map. */
-  static readonly open = Effect.fnUntraced(function* (given: DMap<any, any, any>, onExisting: OnExisting) {
+  static readonly open = Effect.fnUntraced(function* (
+    given: DMap<any, any, any>,
+    onExisting: OnExisting,
+    isDryRun: boolean = false
+  ) {
     const map = Description.of(given)!.base.registration.isAdopted ? yield* withStoredIndexes(given) : given
     const indexes = indexesOf(map)
+    if (isDryRun) {
+      const checked = indexes.forMigrationCheck()
+      const states = yield* Effect.forEach(checked.declared, (declared) => stateOfIndex(checked, declared))
+      const opening = indexes.base.registration.openingTo("check")
+      const mismatch = states.find(({ index }) => index.isUnique && index.mismatch !== undefined)?.index.mismatch
+      return yield* mismatch ?? checked.operation((tx) => new Loader(tx, map, onExisting, { opening, states }))
+    }
     const loader = yield* indexes.operation((tx) => new Loader(tx, map, onExisting))
     // The check looks up unique keys, so these indexes must have all entries.
     if (indexes.declared.length > 0) yield* Effect.andThen(indexes.open, indexes.catchUp())
@@ -150,11 +183,12 @@ export class Loader {
 
   private operation<A>(run: (tx: TxView) => A): Effect.Effect<A, StoreError, any> {
     const prefixes = [this.base.items, ...entryCellPrefixes(this.base.meta)]
-    return this.base.operation("load", (tx) => {
+    const step = (tx: TxView) => {
       const result = run(tx)
       evictAtEnd(tx, (key) => prefixes.some((prefix) => key.startsWith(prefix)))
       return result
-    })
+    }
+    return this.base.operation("load", step, this.dryRun?.opening)
   }
 
   /** Returns what the cells have. If the map has nothing in their range, one read of that range replaces all others. */
@@ -175,6 +209,11 @@ export class Loader {
     this.seen = new SeenKeys()
   }
 
+  /** How many rows the next `check` should get. */
+  get rowsPerCheck(): number {
+    return this.lengths.next
+  }
+
   /** Checks rows against the store, and against all rows before them. */
   check(
     rows: ReadonlyArray<Row>
@@ -186,10 +225,11 @@ export class Loader {
       if (stored.length > 0)
         this.base.values.convertAll([...stored.keys()], (i) => this.compare(tx, candidates[i]!, stored[i]))
       if (this.indexes.declared.length > 0) this.checkIndexes(tx, candidates.filter(isWritten))
-      return encoded
+      return { encoded, storedBytes: stored.reduce((sum, value) => sum + (value?.size ?? 0), 0) }
     })
     // An operation may run several times, so the keys are recorded after it.
-    return Effect.map(examined, (all) => {
+    return Effect.map(examined, ({ encoded: all, storedBytes }) => {
+      this.lengths.note(rows.length, storedBytes)
       const results = all.map((each) => ("cell" in each ? (this.duplicateOf(each) ?? each.result) : each))
       return { results, entries: all.filter((each): each is Candidate => "cell" in each && isWritten(each)) }
     })
@@ -211,7 +251,7 @@ export class Loader {
       const { size } = expiry === undefined ? value : withExpiry(value, expiry)
       const limit = limits.valueBytes < limits.requestBytes ? "valueBytes" : "requestBytes"
       if (size > limits[limit]) throw tooLarge("The stored value", size, limit, limits)
-      return { line, cell, value, decoded, seen: 0, claims: noClaims, result: "added" }
+      return { line, cell, value, decoded, seen: 0, replacedBytes: 0, claims: noClaims, result: "added" }
     } catch (error) {
       return problemOf(line, error, about)
     }
@@ -223,6 +263,7 @@ export class Loader {
     else if (this.onExisting === "keep") row.result = "kept"
     else if (this.onExisting === "overwrite") {
       row.result = "replaced"
+      row.replacedBytes = stored.size
       row.seen = expiryOf(stored) === undefined ? tx.versionOf(row.cell) : -tx.versionOf(row.cell)
     } else {
       const why = `The map has another value for the key ${this.show(row.cell)}. Add --overwrite or --keep-existing`
@@ -240,9 +281,11 @@ export class Loader {
 
   private checkIndexes(tx: TxView, rows: ReadonlyArray<Candidate>): void {
     const { base, indexes } = this
-    const used = indexes.declared.flatMap(({ definition: { isUnique, name } }) =>
-      isUnique ? indexes.requireReady(tx, name) : (indexes.usedIn(tx, name) ?? [])
-    )
+    const used =
+      this.dryRun?.states.map(({ index }) => index) ??
+      indexes.declared.flatMap(({ definition: { isUnique, name } }) =>
+        isUnique ? indexes.requireReady(tx, name) : (indexes.usedIn(tx, name) ?? [])
+      )
     for (const row of rows) {
       // With this cached form, an index does not look up the schema number, which the value lacks.
       const value = new Value(row.value.bytes, base.codec, row.decoded)

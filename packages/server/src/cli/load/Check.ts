@@ -95,7 +95,9 @@ export class Check {
         this.problems.push({ line: row.line, cause: "This row is above the header. Move it below, or remove it" })
     }
     for (let from = 0; from < rows.length;)
-      from += yield* this.steps.run((limit) => this.checkInStore(rows.slice(from, from + limit)))
+      from += yield* this.steps.run((limit) =>
+        this.checkInStore(rows.slice(from, from + Math.min(limit, this.loader.rowsPerCheck)))
+      )
   })
 
   private observe(row: TextRow | Problem): void {

@@ -22,6 +22,7 @@ export class Spool {
   private readonly pageLengths: Array<number> = []
   private page: Array<Entry> = []
   private bytes = 0
+  private replacedBytes = 0
 
   constructor(file: FileSystem.File) {
     this.file = file
@@ -31,7 +32,8 @@ export class Spool {
     for (const entry of entries) {
       this.page.push(entry)
       this.bytes += headBytes + entry.cell.length + entry.value.size
-      if (this.page.length === pageEntries || this.bytes >= pageBytes) yield* this.flush()
+      this.replacedBytes += entry.replacedBytes ?? 0
+      if (this.page.length === pageEntries || Math.max(this.bytes, this.replacedBytes) >= pageBytes) yield* this.flush()
     }
     this.entries += entries.length
   })
@@ -52,6 +54,7 @@ export class Spool {
     this.pageLengths.push(this.bytes)
     this.page = []
     this.bytes = 0
+    this.replacedBytes = 0
     return this.file.writeAll(buffer)
   }
 

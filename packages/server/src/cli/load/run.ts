@@ -102,7 +102,8 @@ const prepare = Effect.fnUntraced(
   function* (target: Target, flags: Flags) {
     const loader = yield* Loader.open(
       target.map,
-      flags.overwrite ? "overwrite" : flags.keepExisting ? "keep" : "refuse"
+      flags.overwrite ? "overwrite" : flags.keepExisting ? "keep" : "refuse",
+      flags.dryRun
     )
     const input = yield* openInput(flags.file)
     const readers = readersOf(target, flags)
@@ -130,6 +131,10 @@ const loadInto = Effect.fnUntraced(function* (target: Target, flags: Flags) {
   for (const name of check.leftOut)
     yield* Console.error(
       `${name === "" ? "A column without a name" : `The column ${quoted(name)}`} is left out: the map has no such field.`
+    )
+  for (const name of loader.incomplete)
+    yield* Console.error(
+      `The unique index ${quoted(name)} lacks entries of the map, so the dry run may have missed a duplicate. A load completes it first.`
     )
   if (spool === undefined)
     return yield* Effect.andThen(

@@ -63,7 +63,7 @@ const hasServedIn = ({ registry }: Indexes, tx: TxView, { id }: Index): boolean 
  * Returns the generation that a declared index has or would get, and its state. `isDoubted` says that it needs a
  * verification.
  */
-const stateOfIndex = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
+export const stateOfIndex = Effect.fnUntraced(function* (map: Indexes, declared: Declared<any, any>) {
   const { base, key, registry } = map
   const stored = yield* map.find(declared)
   return yield* map.operation((tx) => {
