@@ -47,9 +47,23 @@ export class Notation {
   /** Those of the dates that have shown an order. `31.01.2025` says nothing of `03/04/2025`, which has another source. */
   readonly dateSeparators: Set<DateSeparator> = new Set()
   private readonly answers = new Map<Question, Set<unknown>>()
+  /** Those of the fields of JSON, by their name at any depth. The Schema bounds their number. */
+  private readonly fields = new Map<string, Notation>()
+  private root: Notation = this
 
   constructor(given: Options = {}) {
     this.given = given
+  }
+
+  /** A field of JSON is a column of its own. */
+  ofField(name: string): Notation {
+    let field = this.root.fields.get(name)
+    if (field === undefined) {
+      field = new Notation(this.given)
+      field.root = this.root
+      this.root.fields.set(name, field)
+    }
+    return field
   }
 
   /** The decimal separator for a number like `1.234` or `1,234`, which has only `mark`. */
@@ -64,11 +78,15 @@ export class Notation {
 
   /** Whether a text was read in a way that later cells have outdated. Only the texts since `forgetAnswers` count. */
   get hasMisread(): boolean {
-    return [...this.answers].some(([question, given]) => given.size > 1 || !given.has(this.infer(question)))
+    return (
+      [...this.answers].some(([question, given]) => given.size > 1 || !given.has(this.infer(question))) ||
+      this.fields.values().some(({ hasMisread }) => hasMisread)
+    )
   }
 
   forgetAnswers(): void {
     this.answers.clear()
+    for (const field of this.fields.values()) field.forgetAnswers()
   }
 
   private answer<A>(question: Question): A {

@@ -12,7 +12,7 @@
  * - A plain object or an array of inputs. So a row is `{ name: new Cell(…), joined: new Cell(…) }`, and you may take a
  *   field out of parsed JSON and give it to another reader.
  *
- * A `Notation` belongs to one column, or to one file of JSON. It has the conventions that were given as options, and
+ * A `Notation` belongs to one column, or to the fields of one file of JSON. It has the conventions that were given as options, and
  * learns the others in constant memory. Call `observe` for all rows first, and then `read`:
  *
  * ```ts

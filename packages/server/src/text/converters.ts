@@ -156,6 +156,11 @@ const option = (some: AST): Convert => {
 
 const unknownField = new Refusal("The Schema has no such field", { isMismatch: true })
 
+const inField = (name: string, { isObserving, notation }: Reading): Reading => ({
+  isObserving,
+  notation: notation.ofField(name)
+})
+
 const struct = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Convert => {
   const fields = new Map(
     propertySignatures.map(({ name, type }) => [
@@ -166,14 +171,19 @@ const struct = ({ indexSignatures, propertySignatures }: SchemaAST.Objects): Con
   const entries = indexSignatures.map(({ parameter, type }) => ({
     hasKey: Schema.is(Schema.make<Schema.Codec<unknown>>(SchemaAST.toEncoded(parameter))),
     type,
-    convert: converterOf(type),
-    isOptional: true
+    convert: converterOf(type)
   }))
   const convert: Convert = (input, reading) =>
     convertFields(input as object, (name, value) => {
-      const field = fields.get(name) ?? entries.find(({ hasKey }) => hasKey(name)) ?? entries[0]
-      if (field !== undefined)
-        return field.isOptional && isEmptyFor(field.type, value) ? absent : field.convert(value, reading)
+      const field = fields.get(name)
+      if (field !== undefined) {
+        if (field.isOptional && isEmptyFor(field.type, value)) return absent
+        const json = field.convert(value, value instanceof Cell ? reading : inField(name, reading))
+        // Databases and data frames write `null` for a field that a row lacks.
+        return value === null && field.isOptional && json instanceof Refusal ? absent : json
+      }
+      const entry = entries.find(({ hasKey }) => hasKey(name)) ?? entries[0]
+      if (entry !== undefined) return isEmptyFor(entry.type, value) ? absent : entry.convert(value, reading)
       // A table of several kinds of rows leaves the columns of the other kinds empty.
       return isEmpty(value) ? absent : unknownField
     })

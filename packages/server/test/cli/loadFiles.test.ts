@@ -304,6 +304,7 @@ it("reads a line that the parser gets in steps, wherever a step ends", async () 
 it("creates a store and a map for any JSON only if it is told to", async () => {
   const { load, weft } = loading()
   const content = '{"id":1,"value":2}\n{"id":2,"value":3,"":4}'
+  expect((await load({ name: "any" }, content, ...byId, "--create", "--dry-run")).exitCode).toBe(0)
   expect((await load({ name: "any" }, content, ...byId)).errors).toContain("There is no file")
   await load({ name: "any" }, content, ...byId, "--create")
   expect((await weft("range", "any", "--json")).printed).toBe(

@@ -380,9 +380,30 @@ describe("JSON", () => {
 
   it("learns from the fields after a refused one", () => {
     const [lines, notation] = [reader(S.Struct({ a: S.Date, b: S.Date })), new Notation()]
-    const line = parseJson('{"a":"03.04.2025","b":"31.01.2025"}')
-    lines.observe(line, notation)
-    expect(outcome(lines.read(line, notation))).toEqual({ a: at("2025-04-03"), b: at("2025-01-31") })
+    const all = ['{"a":"03.04.2025","b":"1.31.2025"}', '{"a":"31.01.2025","b":"03.04.2025"}'].map(parseJson)
+    for (const line of all) lines.observe(line, notation)
+    expect(all.map((line) => outcome(lines.read(line, notation)))).toEqual([
+      { a: at("2025-04-03"), b: at("2025-01-31") },
+      { a: at("2025-01-31"), b: at("2025-03-04") }
+    ])
+  })
+
+  it("has a notation for each field, which a later line may outdate", () => {
+    const lines = reader(S.Struct({ a: S.BigDecimal, b: S.BigDecimal }), true)
+    const notation = new Notation({ prefersPoint: true })
+    const read = (text: string) => outcome(lines.read(parseJson(text), notation))
+    expect(read('{"b":"2,5","a":"1.234"}')).toEqual({ a: decimal("1.234"), b: decimal("2.5") })
+    expect(notation.hasMisread).toBe(false)
+    read('{"a":"0,5","b":"1"}')
+    expect(notation.hasMisread).toBe(true)
+    notation.forgetAnswers()
+    expect(notation.hasMisread).toBe(false)
+  })
+
+  it("lacks an optional field for `null`, unless that may be null", () => {
+    const fields = S.Struct({ a: S.optionalKey(S.Int), b: S.optionalKey(S.NullOr(S.Int)) })
+    expect(json(fields, '{"a":null,"b":null}')).toStrictEqual({ b: null })
+    expect(json(S.Struct({ a: S.Int }), '{"a":null}')).toEqual(refused("a: Expected a number"))
   })
 
   it.each(["1", "12345678901234567"])("is refused if it is nested too deeply, around %s", (inner) =>

@@ -17,6 +17,6 @@ export interface TextRow {
 export interface Source {
   /** Reads the file from its start, in batches. */
   readonly rows: Stream.Stream<ReadonlyArray<TextRow | Problem>, InputError | Unreadable>
-  /** One for each column of a table. JSON Lines have one for the file. */
+  /** One for each column of a table. JSON Lines have one, with those of their fields. */
   readonly notations: ReadonlyArray<Notation>
 }
