@@ -1,5 +1,5 @@
 /** What `weft load` does with the store: existing keys, indexes, times to live, limits, and the running application. */
-import { appendFileSync } from "node:fs"
+import { appendFileSync, readdirSync } from "node:fs"
 import * as NodeServices from "@effect/platform-node/NodeServices"
 import { Console, Context, Effect, Fiber, Layer, Option, Redacted, Schema, SchemaGetter, Stream } from "effect"
 import { describe, expect, it } from "vitest"
@@ -126,6 +126,9 @@ describe("--module", () => {
     expect(await refused(people, twin)).toMatch(/unique index "email".* Add --module FILE/)
     expect(await refused(people, twin, ...module(DMap.make("people", options)))).toContain('unique index "email"')
     expect(await refused(people, twin, ...module(people))).toContain("entry 1 has the same key")
+    const of = (user: typeof ada) => [user.email.toUpperCase()]
+    const changed = DMap.indexed("people", { ...options, indexes: { email: { ...email, of } } })
+    expect((await load(people, twin, "--dry-run", ...module(changed))).errors).toMatch(/"email".*version/s)
   })
 
   it("changes nothing in a dry run, which still checks a new unique index", async () => {
@@ -214,6 +217,14 @@ it("keeps the limits of a served store, and fits its pages into them", () =>
       expect((yield* weft("range", "notes", "--json", "--limit", "999")).printed.split("\n")).toHaveLength(201)
     })
   ))
+
+it("creates no Raft log in a dry run", async () => {
+  const { folder, load } = loading()
+  const store = `raft:?id=a&path=${folder}/a.raft`
+  const { errors, exitCode } = await load(words, "key,value\n1,a", "--create", "--dry-run", "--store", store)
+  expect(exitCode, errors).toBe(0)
+  expect(readdirSync(folder)).toEqual(["rows"])
+})
 
 it("needs only the permissions for its map", () =>
   run(
