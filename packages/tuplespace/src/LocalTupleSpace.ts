@@ -36,6 +36,7 @@ import { typeId } from "@weft/domain/core/typeId"
 import { type Entry, SpaceTable } from "./core/SpaceTable.ts"
 import * as Template from "./core/Template.ts"
 import type { Compiled, Match, Predicates } from "./core/Template.ts"
+import { ofWorker } from "./core/templateKeys.ts"
 import { aritiesOf, arityMismatch } from "./internal/arities.ts"
 import { describer } from "./internal/describer.ts"
 import { type Listener, makeListener, noticesOf, notifyOne } from "./internal/listeners.ts"
@@ -202,7 +203,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     options?: WorkerOptions
   ): Effect.Effect<never, StoreError, any> => {
     const { name } = this
-    const lease = this.lease(template)
+    const lease = this.lease(template, true)
     const worker = runItemWorker<Effect.Success<typeof lease>>(
       {
         name,
@@ -258,8 +259,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     )
 
   /** Takes a tuple under a lease. The caller must call `end`, which does nothing after `done`. */
-  private lease<P>(template: P) {
-    return this.match(template, true, (entry) => {
+  private lease<P>(template: P, isOfWorker = false) {
+    const toLease = (entry: Entry<T>) => {
       this.leased++
       let isOver = false
       const end = (exit: Exit.Exit<unknown, unknown>, isInWorker: boolean): Effect.Effect<void> => {
@@ -279,7 +280,8 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       const deliveries = entry.history.deliveries + 1
       const leased = { tuple: tupleOf<T, P>(entry), deliveries, done }
       return { ...neverLost, label: `tuple ${entry.stamp}`, deliveries, end, leased }
-    })
+    }
+    return this.match(template, true, toLease, isOfWorker)
   }
 
   readonly retryDelayed = (): Effect.Effect<number, StoreError> =>
@@ -390,8 +392,13 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
    * Implements `take` and `read`. The fiber must not yield between the removal of a tuple and its return, because an
    * interruption there would lose the tuple.
    */
-  private match<A>(template: unknown, isTake: boolean, toResult: (entry: Entry<T>) => A): Effect.Effect<A, StoreError> {
-    const search = (now: number) => this.matchNow(template, isTake, now, toResult)
+  private match<A>(
+    template: unknown,
+    isTake: boolean,
+    toResult: (entry: Entry<T>) => A,
+    isOfWorker = false
+  ): Effect.Effect<A, StoreError> {
+    const search = (now: number) => this.matchNow(template, isTake, now, toResult, isOfWorker)
     return Effect.withFiber((fiber) => {
       const refused = isTake ? refuseChange(fiber) : undefined
       if (refused !== undefined) return refused
@@ -406,9 +413,10 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     template: unknown,
     isTake: boolean,
     now: number,
-    toResult: (entry: Entry<T>) => A
+    toResult: (entry: Entry<T>) => A,
+    isOfWorker: boolean
   ): Effect.Effect<A, StoreError> {
-    const found = this.takeOldest(template, isTake, now)
+    const found = this.takeOldest(template, isTake, now, isOfWorker)
     if (StoreError.is(found)) return Effect.fail(found)
     if (found !== undefined) return Effect.succeed(toResult(found))
     const compiled = this.compileOrError(template)
@@ -418,10 +426,15 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   }
 
   /** Returns the oldest match, and removes it if `isTake`. */
-  private takeOldest(template: unknown, isTake: boolean, now: number): Entry<T> | StoreError | undefined {
+  private takeOldest(
+    template: unknown,
+    isTake: boolean,
+    now: number,
+    isOfWorker: boolean
+  ): Entry<T> | StoreError | undefined {
     const compiled = this.compileOrError(template)
     if (StoreError.is(compiled)) return compiled
-    const found = this.catchTemplateErrors(() => this.table.find(compiled, now))
+    const found = this.catchTemplateErrors(() => this.table.find(isOfWorker ? ofWorker(compiled) : compiled, now))
     if (isTake && found !== undefined && !StoreError.is(found)) this.table.remove(found)
     return found
   }

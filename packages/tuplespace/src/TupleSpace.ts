@@ -389,7 +389,7 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
 export interface Definition<TS extends Schema.Constraint, Ps extends Predicates> {
   /** A `Schema.Tuple`, or a `Schema.Union` of tuples. */
   readonly tuple: TS & TupleHint
-  /** Predicates that templates can use with `where`. Each must always give the same result for the same value. */
+  /** Predicates that templates can use with `where`. */
   readonly predicates?: Ps | undefined
   /**
    * The number of failed deliveries after which a tuple becomes a dead letter. Default: 36, which takes about a day

@@ -8,12 +8,13 @@ import * as FarStore from "@weft/domain/test/FarStore"
 import { Prng } from "@weft/domain/testing/Prng"
 import { Sim } from "@weft/domain/testing/Sim"
 import { LocalTupleSpace, StoreTupleSpace } from "../src/index.ts"
-import { any, where } from "../src/TupleSpace.ts"
+import { any, is, where } from "../src/TupleSpace.ts"
 
 type Service = Backend["Service"]
 type Step<A = unknown> = Effect.Effect<A, unknown, any>
 
-const even = ["n", where("isEven")] as const
+/** It runs no code of the user, so all searches skip its mismatches. */
+const even = ["n", is(Schema.Literals(Array.from({ length: 1000 }, (_, i) => 2 * i)))] as const
 const odds = (count: number, first = 1) => Array.from({ length: count }, (_, i) => first + 2 * i)
 
 /** `here` and `there` run effects in two processes. */
@@ -22,13 +23,14 @@ const setUp = Effect.fnUntraced(function* (
   redeliverAfter: number
 ) {
   const counts = { tests: 0 }
+  const wanted = new Set<number>()
   const isEven = (n: number) => {
     counts.tests++
     return n % 2 === 0
   }
   const definition = {
     tuple: Schema.Tuple([Schema.Literal("n"), Schema.Int]),
-    predicates: { isEven, isLarge: (n: number) => n > 20 },
+    predicates: { isEven, isWanted: (n: number) => n % 2 === 0 || wanted.has(n) },
     redeliverAfter
   }
   const space = connect === undefined ? LocalTupleSpace.make("s", definition) : StoreTupleSpace.make("s", definition)
@@ -53,7 +55,7 @@ const setUp = Effect.fnUntraced(function* (
     yield* there(Scope.provide(space.takeLeased(["n", n]), scope))
     return Scope.close(scope, Exit.fail("failed"))
   })
-  return { counts, here, lease, next, put, space, there }
+  return { counts, here, lease, next, put, space, there, wanted }
 })
 
 type Test = (given: Effect.Success<ReturnType<typeof setUp>>) => Effect.fn.Return<void, unknown, any>
@@ -70,7 +72,7 @@ const runWith = (connect: Parameters<typeof setUp>[0], test: Test, redeliverAfte
 }
 
 describe.each([["without a store", undefined] as const, ...inStores])("%s", (_, connect) => {
-  it("a worker tests each other tuple about once", () =>
+  it("a worker tests each other tuple a few times, and not at each take", () =>
     runWith(connect, function* ({ counts, here, put, space }) {
       yield* put([...odds(500), ...odds(40, 0)])
       const byAge = (yield* here(space.readAll(["n", any]))).map(([, n]) => n).filter((n) => n % 2 === 0)
@@ -80,10 +82,42 @@ describe.each([["without a store", undefined] as const, ...inStores])("%s", (_, 
           Effect.sync(() => handled.push(n)),
           100
         )
-      yield* Effect.timeoutOption(here(space.worker(even, handle)), "10 seconds")
+      yield* Effect.timeoutOption(here(space.worker(["n", where("isEven")], handle)), "10 seconds")
       expect([handled.length, handled]).toEqual([40, byAge])
-      expect(counts.tests).toBeLessThan(2 * 540)
+      expect(counts.tests).toBeLessThan(8 * 540)
     }))
+
+  it.each(["where", "is"])("a read or take with %s finds an old tuple that has begun to match", (how) =>
+    runWith(connect, function* ({ here, put, space, wanted }) {
+      const isWanted = Schema.Int.check(Schema.makeFilter((n) => n % 2 === 0 || wanted.has(n)))
+      const template = ["n", how === "is" ? is(isWanted) : where("isWanted")] as const
+      yield* put(odds(100))
+      expect(yield* here(space.takeIfPresent(template))).toEqual(Option.none())
+      yield* put([0, 2])
+      expect(yield* here(space.take(template))).toEqual(["n", 0])
+      wanted.add(7)
+      expect(yield* here(space.count(template))).toBe(2)
+      expect(yield* here(space.take(template))).toEqual(["n", 7])
+    })
+  )
+
+  it.each([
+    ["before it waits", 3, 3],
+    ["although newer ones keep it busy", 90, 30]
+  ])("a worker finds an old tuple that has begun to match, %s", (_when, newer, latest) =>
+    runWith(connect, function* ({ here, put, space, wanted }) {
+      yield* put(odds(320))
+      yield* put(odds(newer, 0))
+      const handled: Array<number> = []
+      const handle = ([, n]: readonly [string, number]) =>
+        Effect.delay(
+          Effect.sync(() => handled.push(n) === 1 && wanted.add(7)),
+          100
+        )
+      yield* Effect.timeoutOption(here(space.worker(["n", where("isWanted")], handle)), "20 seconds")
+      expect(handled.slice(0, latest + 1)).toContain(7)
+    })
+  )
 
   it.each([0, 1000])("tuples that return after %d ms are found at their old positions", (backoff) =>
     runWith(
@@ -106,7 +140,7 @@ describe.each([["without a store", undefined] as const, ...inStores])("%s", (_, 
     runWith(connect, function* ({ here, next, put, space }) {
       yield* put(odds(50))
       expect(yield* here(next)).toBeUndefined()
-      expect(yield* here(space.take(["n", where("isLarge")]))).toEqual(["n", 21])
+      expect(yield* here(space.take(["n", is(Schema.Literals([21, 23]))]))).toEqual(["n", 21])
     }))
 
   it("random takes, leases and returns get the oldest match", () =>

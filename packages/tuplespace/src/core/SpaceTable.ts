@@ -15,7 +15,7 @@
 import type { DeliveryHistory } from "@weft/domain/core/values/ValueMetadata"
 import { setRecent } from "@weft/domain/core/setRecent"
 import { type Compiled, doesMatch, hasPattern, isIndexableAt, literalsOf, PredicateFailed } from "./Template.ts"
-import { keyOfTemplate, maxRememberedTemplates, minMismatches } from "./templateKeys.ts"
+import { isStable, keyOfTemplate, maxRememberedTemplates, maySkip, minMismatches } from "./templateKeys.ts"
 
 /** A tuple in the space. */
 export interface Entry<T> {
@@ -76,6 +76,8 @@ interface ArityGroup<T> {
 interface Bookmark<T> {
   /** Tuples with earlier stamps don't match, except perhaps those in `returned`. */
   from: number
+  /** How many more searches may begin here. `Infinity` if the template is stable. */
+  searchesLeft: number
   readonly arity: number
   /** The tuples that were put back before `from`, and have not been tested since. */
   readonly returned: Bucket<Entry<T>>
@@ -157,23 +159,39 @@ export class SpaceTable<T extends ReadonlyArray<unknown>> {
     const bucket = this.tupleIndex(group, template.mask).buckets.get(template.literals)
     if (bucket === undefined) return undefined
     dropRemovedFromFront(bucket)
-    const key = this.bookmarks.size > 0 && hasPattern(template) ? keyOfTemplate(template) : undefined
-    const bookmark = key === undefined ? undefined : this.bookmarks.get(key)
-    const returned = bookmark && this.findReturned(group, bookmark, template, nowMillis)
-    if (returned !== undefined) return returned
-    const { items } = bucket
-    const first = bookmark === undefined ? bucket.head : indexOfStamp(bucket, bookmark.from)
-    let i = first
-    for (; i < items.length; i++) {
+    const key = this.bookmarks.size > 0 && hasPattern(template) && maySkip(template) ? keyOfTemplate(template) : ""
+    const bookmark = this.bookmarks.get(key)
+    if (bookmark !== undefined) {
+      if (bookmark.searchesLeft-- > 0) {
+        const found =
+          this.findReturned(group, bookmark, template, nowMillis) ??
+          this.findFrom(group, bucket, indexOfStamp(bucket, bookmark.from), template, nowMillis)
+        if (found !== undefined || isStable(template)) return this.mark(key, bookmark, found)
+      }
+      this.bookmarks.delete(key)
+    }
+    const found = this.findFrom(group, bucket, bucket.head, template, nowMillis)
+    if (!hasPattern(template)) return found
+    const passed = indexOfStamp(bucket, found?.stamp ?? Infinity) - bucket.head
+    if (passed < minMismatches || !(found === undefined ? isStable(template) : maySkip(template))) return found
+    const searchesLeft = isStable(template) ? Infinity : passed / minMismatches
+    const made = { from: 0, searchesLeft, arity: template.arity, returned: { items: [], head: 0 } }
+    return this.mark(keyOfTemplate(template), made, found)
+  }
+
+  private findFrom(group: ArityGroup<T>, { items }: Bucket<Entry<T>>, first: number, template: Compiled, now: number) {
+    for (let i = first; i < items.length; i++) {
       const entry = items[i]!
-      if (!entry.isRemoved && !this.isExpired(group, entry, nowMillis) && template.matchesRest(entry.tuple)) break
+      if (!entry.isRemoved && !this.isExpired(group, entry, now) && template.matchesRest(entry.tuple)) return entry
     }
-    if (bookmark !== undefined || (i - first >= minMismatches && hasPattern(template))) {
-      const moved = bookmark ?? { from: 0, arity: template.arity, returned: { items: [], head: 0 } }
-      moved.from = items[i]?.stamp ?? this.lastStamp + 1
-      setRecent(this.bookmarks, key ?? keyOfTemplate(template), moved, maxRememberedTemplates)
-    }
-    return items[i]
+    return undefined
+  }
+
+  /** Moves a bookmark forward to the result of a search, and returns that result. */
+  private mark(key: string, bookmark: Bookmark<T>, found: Entry<T> | undefined): Entry<T> | undefined {
+    bookmark.from = Math.max(bookmark.from, found?.stamp ?? this.lastStamp + 1)
+    setRecent(this.bookmarks, key, bookmark, maxRememberedTemplates)
+    return found
   }
 
   /** Returns the oldest match among the tuples that were put back behind a bookmark, and drops those before it. */

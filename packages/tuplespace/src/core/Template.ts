@@ -100,6 +100,8 @@ export interface Compiled {
   readonly literals: unknown
   /** Checks the fields that the index doesn't cover. Throws `PredicateFailed`. */
   readonly matchesRest: (tuple: ReadonlyArray<unknown>) => boolean
+  /** Set for the searches of a worker, which may skip tuples even if it has a predicate (`templateKeys.ts`). */
+  readonly isOfWorker?: true
 }
 
 /** A predicate threw. Only the take or read that uses it fails. */

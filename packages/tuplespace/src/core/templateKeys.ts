@@ -1,5 +1,11 @@
-/** What local spaces and spaces in a store share to remember which tuples don't match a template. */
-import { Is, type Compiled } from "./Template.ts"
+/**
+ * What local spaces and spaces in a store share to remember which tuples don't match a template.
+ *
+ * A predicate or a custom Schema may read the clock or other state, so a tuple may match later. With those, only a
+ * worker skips tuples, and only while it finds others. It tests them all again before it waits, and also after one
+ * search for each `minMismatches` of them, so that none starves.
+ */
+import { Is, type Compiled, Where } from "./Template.ts"
 import { toData } from "./TemplateData.ts"
 
 /** A search that passes fewer tuples than this remembers nothing, because testing them again costs less. */
@@ -7,6 +13,14 @@ export const minMismatches = 32
 
 /** The maximum number of templates for which a space remembers that. */
 export const maxRememberedTemplates = 256
+
+/** Whether a template runs no code of the user, so that a mismatch is final. */
+export const isStable = ({ fields }: Compiled): boolean => !fields.some(Where.is) && toData(fields) !== undefined
+
+/** Whether a search may skip the tuples that have not matched before. */
+export const maySkip = (template: Compiled): boolean => template.isOfWorker === true || isStable(template)
+
+export const ofWorker = (template: Compiled): Compiled => ({ ...template, isOfWorker: true })
 
 const fieldNumbers = new WeakMap<object, number>()
 let lastFieldNumber = 0

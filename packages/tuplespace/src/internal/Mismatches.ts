@@ -11,14 +11,29 @@ import { setRecent } from "@weft/domain/core/setRecent"
 import { KnownRange } from "@weft/domain/internal"
 import { sharedByCopies } from "@weft/domain/internal/copies"
 import type { TxView } from "@weft/domain/unstable"
-import { keyOfTemplate, maxRememberedTemplates, minMismatches } from "../core/templateKeys.ts"
+import { isStable, keyOfTemplate, maxRememberedTemplates, minMismatches } from "../core/templateKeys.ts"
 import type { Compiled } from "../core/Template.ts"
 
 /** A search remembers no further tuples while this many of the earlier ones may match. Also the length of their pages. */
 const maxOpen = 256
 
-/** For each opened store, the index entries that the searches of each template have passed. */
-export type Mismatches = WeakMap<object, Map<string, KnownRange>>
+/** The index entries that the searches of one template have passed. */
+class Passed extends KnownRange {
+  /** The mismatches before the first match, less `minMismatches` for each attempt since. */
+  credit = 0
+  /** Those attempts. Set at the first match. */
+  charged: WeakSet<object> | undefined = undefined
+
+  /** Counts a search with a template that is not stable. Returns whether it must test all tuples again. */
+  isSpentBy({ root }: TxView): boolean {
+    if (this.charged === undefined || this.charged.has(root)) return false
+    this.charged.add(root)
+    return (this.credit -= minMismatches) < 0
+  }
+}
+
+/** By opened store and by template. */
+export type Mismatches = WeakMap<object, Map<string, Passed>>
 
 /**
  * An operation starts over after each fetch, and then skips the pages that it has passed. Its next page would be a short
@@ -32,7 +47,7 @@ export class Search {
   private readonly all: Mismatches
   private readonly template: Compiled
   private readonly start: Key
-  private known: KnownRange | undefined = undefined
+  private known: Passed | undefined = undefined
   /** The end of the known part when this search began. */
   private readonly skippedEnd: Key
   /** The entries that were passed since the known part last grew: how many don't match, and the keys of the others. */
@@ -41,6 +56,7 @@ export class Search {
   private last: Key | undefined = undefined
   /** Set once this search remembers no further entries. */
   private isFull = false
+  private hasFound = false
 
   /** `first` is the first page of the class, which the caller has fetched. */
   constructor(tx: TxView, all: Mismatches, template: Compiled, first: Range) {
@@ -50,7 +66,7 @@ export class Search {
     this.start = first.start
     const ofStore = all.get(tx.store)
     const known = ofStore?.get(this.name)
-    if (known?.skip(tx, first) === true) this.keep(known)
+    if (known !== undefined && (isStable(template) || !known.isSpentBy(tx)) && known.skip(tx, first)) this.keep(known)
     else ofStore?.delete(this.name)
     this.skippedEnd = this.known?.end ?? first.start
   }
@@ -59,8 +75,8 @@ export class Search {
     return this.start + keyOfTemplate(this.template)
   }
 
-  private keep(known: KnownRange): void {
-    const ofStore = this.all.get(this.tx.store) ?? new Map<string, KnownRange>()
+  private keep(known: Passed): void {
+    const ofStore = this.all.get(this.tx.store) ?? new Map<string, Passed>()
     this.all.set(this.tx.store, ofStore)
     setRecent(ofStore, this.name, (this.known = known), maxRememberedTemplates)
   }
@@ -101,12 +117,26 @@ export class Search {
     this.last = key
   }
 
+  /** Call this at each match. */
+  found(): void {
+    this.remember()
+    this.hasFound = true
+    if (this.known !== undefined) this.known.charged ??= new WeakSet([this.tx.root])
+  }
+
+  /** Call this after the last entry. */
+  end(): void {
+    if (this.hasFound || isStable(this.template)) this.remember()
+    else this.all.get(this.tx.store)?.delete(this.name)
+  }
+
   /** Remembers the entries that were passed. `nextLimit` is given at the end of a page, and not at a match. */
   remember(nextLimit?: number): void {
     if (this.known !== undefined) pageLengths.get(this.tx.root)?.delete(this.known)
     if (this.mismatches < (this.known === undefined ? minMismatches : 1)) return
-    const known = this.known ?? new KnownRange(this.start)
+    const known = this.known ?? new Passed(this.start)
     const isExtended = known.extend(this.tx, successor(this.last!), this.open)
+    if (known.charged === undefined) known.credit += this.mismatches
     this.mismatches = 0
     this.open = []
     this.isFull ||= !isExtended
