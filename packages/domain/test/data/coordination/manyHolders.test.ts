@@ -1,7 +1,7 @@
 /** Semaphores and locks with modes that have too many holders for each request to read them all. */
 import { Deferred, Effect, Fiber, Latch, Option, Stream } from "effect"
 import { describe, expect, it } from "vitest"
-import { Coordination, type Lock } from "../../../src/index.ts"
+import { Coordination, Lock } from "../../../src/index.ts"
 import type { Backend } from "../../../src/backend/Backend.ts"
 import { unavailable } from "../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -84,6 +84,37 @@ describe.each([
       yield* Fiber.joinAll([earlier, later])
       expect(yield* there(isFree(semaphoreOf(200).take()))).toBe(true)
     }))
+
+  it.each(["a semaphore", "a mode", "an upgrade"])("a caller that holds many keeps its position in %s", (kind) =>
+    run(function* () {
+      const server = MemoryBackend.make()
+      const [here, there, watching] = [yield* open(server), yield* open(server), yield* FarStore.openProcess(server)]
+      const modes = Coordination.modes("m", { use: (holds) => holds.total < 21 })
+      const lock =
+        kind === "a mode" ? modes.lock("use") : kind === "a semaphore" ? semaphoreOf(21).take() : Lock.read("r")
+      const allCells = server.read({ keys: [], ranges: [{ start: "", end: "\xff", limit: 1000 }] })
+      const length = Effect.map(allCells, ({ ranges }) => ranges[0]!.length)
+      // Opens the session now, so that the later request takes no time.
+      yield* watching.run(Lock.write("other").withLock(Effect.void))
+      const release = yield* there(hold(lock))
+      const order: Array<string> = []
+      const full = yield* Latch.make()
+      const many = Effect.gen(function* () {
+        const own = yield* Lock.read("r").scoped
+        for (let i = 0; i < 20; i++) yield* (kind === "an upgrade" ? Lock.write(`${i}`) : lock).scoped
+        yield* Effect.andThen(full.open, Effect.sleep(100))
+        yield* kind === "an upgrade" ? own.upgrade({ write: ["r"] }) : lock.scoped
+        order.push("first")
+      })
+      const first = yield* Effect.forkChild(here(Effect.scoped(many)))
+      const before = yield* Effect.andThen(full.await, Effect.delay(length, 50))
+      while ((yield* length) === before) yield* Effect.sleep(0.1)
+      const second = yield* Effect.forkChild(watching.run(lock.withLock(Effect.sync(() => order.push("second")))))
+      yield* Effect.delay(release, 1000)
+      yield* Fiber.joinAll([first, second])
+      expect(order).toEqual(["first", "second"])
+    })
+  )
 
   it("a waiter gets the permit of a dead holder", () =>
     run(function* () {

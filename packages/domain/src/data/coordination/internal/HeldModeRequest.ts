@@ -59,11 +59,6 @@ export abstract class HeldModeRequest<Id> extends HeldRequest<Id> {
     modeOps.release(tx, actionKey)
   }
 
-  /** Removes a request that still waits. */
-  get withdraw(): Effect.Effect<void, StoreError, Id> {
-    return Operation.make(this.store, `${this.label}.withdraw`, (tx) => this.deleteCells(tx))
-  }
-
   /** Fails if this wait would never end. */
   failIfNeverGranted(): Effect.Effect<void, Failure, Id> {
     const { queue, owner, stamp, store, label } = this

@@ -149,34 +149,42 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
   private acquire(mode: M, options: LockRequest): Effect.Effect<HeldModeRequest<Id>, Failure, Id> {
     const { queue, store, maxWaiters } = this
     return this.request(mode, options, (requester, fields, caller) => {
-      // Only a request that waits must list the requests of its caller, and a stored request can't be rewritten. So if
-      // they are many, it queues without them. If it turns out that it must wait, it queues again.
-      const queueWith = (holding: ReadonlyArray<Key>, isPartial: boolean): Acquired<Id> => {
-        const step = this.enqueueStepOf(requester, { ...fields, holding: isPartial ? [] : holding })
-        return Effect.flatMap(
-          enqueue(store, `${queue.label}.request`, requester, step, [modeOps.frontOf(queue)]),
-          (queued): Acquired<Id> => {
-            if (queued === undefined) return Effect.succeed(undefined)
-            const held = this.toHeld(requester, queued.stamp, fields)
-            held.recordGrant(queued.version)
-            if (queued.isGranted) return Effect.succeed(held)
-            const granted = retryEachTransaction(store, held.awaitGrant(maxWaiters))
-            const wait = Effect.as(limitWait(requester, granted, options.deadline), held)
-            if (holding.length === 0) return wait
-            return Effect.flatMap(held.isGranted, (isGranted): Acquired<Id> => {
-              if (isGranted) return Effect.succeed(held)
-              if (!isPartial) return Effect.andThen(held.failIfNeverGranted(), wait)
-              return Effect.flatMap(held.withdraw, () => {
-                requester.stamp = undefined
-                return queueWith(this.stampsOf(caller, requester.engine, Infinity), false)
-              })
-            })
-          }
-        )
-      }
-      if (requester.client !== undefined) return queueWith(requester.client.holding, false)
-      const holding = this.stampsOf(caller, requester.engine, maxListedLocks + 1)
-      return queueWith(holding, holding.length > maxListedLocks)
+      const holding = requester.client?.holding ?? this.stampsOf(caller, requester.engine, maxListedLocks + 1)
+      const step =
+        requester.client === undefined && holding.length > maxListedLocks
+          ? this.listingIfTaken(requester, fields, caller)
+          : this.enqueueStepOf(requester, { ...fields, holding })
+      return Effect.flatMap(
+        enqueue(store, `${queue.label}.request`, requester, step, [modeOps.frontOf(queue)]),
+        (queued): Acquired<Id> => {
+          if (queued === undefined) return Effect.succeed(undefined)
+          const held = this.toHeld(requester, queued.stamp, fields)
+          held.recordGrant(queued.version)
+          if (queued.isGranted) return Effect.succeed(held)
+          const granted = retryEachTransaction(store, held.awaitGrant(maxWaiters))
+          const wait = Effect.as(limitWait(requester, granted, options.deadline), held)
+          if (holding.length === 0) return wait
+          return Effect.flatMap(held.isGranted, (isGranted): Acquired<Id> =>
+            isGranted ? Effect.succeed(held) : Effect.andThen(held.failIfNeverGranted(), wait)
+          )
+        }
+      )
+    })
+  }
+
+  /**
+   * Returns the step that queues a request whose caller holds many. Only a request that waits must list them, and it
+   * can't add them later without losing its position. So the same commit checks whether the lock is free.
+   */
+  private listingIfTaken({ engine, nonce, session }: Requester, fields: modeOps.RequestFields, caller: Caller) {
+    const { queue } = this
+    return checkingOnce((tx, checks) => {
+      const ifFree = checks ? modeOps.requestIfFree(tx, queue, session, nonce, fields) : "taken"
+      if (ifFree !== "taken") return ifFree
+      const listing = { ...fields, holding: this.stampsOf(caller, engine, Infinity) }
+      return queue.permits === undefined
+        ? modeOps.request(tx, queue, session, nonce, listing)
+        : modeOps.requestPermits(tx, queue, session, nonce, listing, false)
     })
   }
 

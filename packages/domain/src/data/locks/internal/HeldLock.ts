@@ -200,7 +200,7 @@ export class HeldLock<Id> extends HeldRequest<Id> {
     })
   }
 
-  /** [Upgrade] Extends the lock unless it would have to wait. Returns whether it has. */
+  /** [Upgrade] Extends the lock unless another request conflicts with that. Returns whether it has. */
   upgradeIfFree(target: ReadonlyArray<NodeMode>): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> {
     const changed = Rules.strengthened(this.nodes, target)
     return changed.length === 0 ? Effect.succeed(true) : this.tryUpgrade(changed, "ifFree")
@@ -229,10 +229,14 @@ export class HeldLock<Id> extends HeldRequest<Id> {
       const requester: Requester = { engine: this.engine, session: this.session, nonce, stamp: undefined, client }
       const steps = Effect.flatMap(
         enqueue(store, `lock.${tree}.upgrade`, requester, (tx) =>
-          lockOps.request(tx, this.session, cleanup, undefined)
+          // A reservation that is cancelled and made again would let later requests go first.
+          waits || !lockOps.hasOtherTickets(tx, cleanup.tree, [{ nodes: changed, stamp: this.stamp }])
+            ? lockOps.request(tx, this.session, cleanup, undefined)
+            : "taken"
         ),
         (queued): Effect.Effect<boolean, Lock.LockError | StoreError.StoreError, Id> => {
           if (queued === undefined) return this.failAsLost()
+          if (queued === "taken") return Effect.succeed(false)
           const reservationKey = Cells.actionPrefix(this.session.id) + queued.stamp
           const deadlockCheck = waits ? this.failOnDeadlock(reservationKey) : Effect.void
           return Effect.andThen(deadlockCheck, this.applyUpgrade(reservationKey, changed, waits))

@@ -14,7 +14,7 @@ import * as Rules from "../../../core/locks/LockRules.ts"
 import { type Unlock, cleanupOf } from "../../../core/sessions/SessionCells.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { maxListedLocks } from "./heldLocks.ts"
-import { latestBlocker, conflictingTicketRanges, conflictRanges, type StoredRequest, requestsIn } from "./lockOps.ts"
+import { latestBlocker, conflictingTicketRanges, hasOtherTickets, type StoredRequest, requestsIn } from "./lockOps.ts"
 
 /**
  * Returns a cycle of waits that starts at this request, or `undefined`. Only the youngest request of a cycle must fail.
@@ -39,18 +39,12 @@ const mayBeAwaited = (tx: TxView, { cleanup: { holding, tree, upgrades }, sid }:
   if (upgrades !== undefined || holding.length > maxListedLocks) return true
   const keys = holding.map((stamp) => Cells.actionPrefix(sid) + stamp)
   tx.prefetch(keys, [])
-  const checks = keys.flatMap((key) => {
+  const inTree = keys.flatMap((key) => {
     const action = tx.get(key)
     const held = action && (cleanupOf(action) as Unlock)
-    // One of the two tickets may be that of the lock itself.
-    const ranges = held?.tree === tree ? conflictRanges(tree, held.nodes) : []
-    return ranges.map((range) => ({ range: { ...range, limit: 2 }, stamp: Cells.stampOf(key) }))
+    return held?.tree === tree ? [{ nodes: held.nodes, stamp: Cells.stampOf(key) }] : []
   })
-  tx.prefetch(
-    [],
-    checks.map(({ range }) => range)
-  )
-  return checks.some(({ range, stamp }) => tx.range(range).some(({ key }) => Cells.stampOf(key) !== stamp))
+  return hasOtherTickets(tx, tree, inTree)
 }
 
 class WaitGraph {

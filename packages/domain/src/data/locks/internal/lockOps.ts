@@ -86,6 +86,23 @@ export const isFree = (tx: TxView, ranges: ReadonlyArray<Range>, key: Key): bool
   return ranges.every((range) => tx.range(range).length === 0)
 }
 
+/** Returns whether the nodes of any of these requests conflict with a ticket of another request. */
+export const hasOtherTickets = (
+  tx: TxView,
+  tree: Key,
+  requests: ReadonlyArray<{ readonly nodes: ReadonlyArray<NodeMode>; readonly stamp: Key }>
+): boolean => {
+  // One of the two tickets may be that of the request itself.
+  const checks = requests.flatMap(({ nodes, stamp }) =>
+    conflictRanges(tree, nodes).map((range) => ({ range: { ...range, limit: 2 }, stamp }))
+  )
+  tx.prefetch(
+    [],
+    checks.map(({ range }) => range)
+  )
+  return checks.some(({ range, stamp }) => tx.range(range).some(({ key }) => Cells.stampOf(key) !== stamp))
+}
+
 /** Returns the sessions of the tickets in some ranges. */
 export const sessionsIn = (tx: TxView, ranges: ReadonlyArray<Range>): ReadonlyArray<string> =>
   ranges.flatMap((range) => tx.peek(range)).map(({ value }) => sidOfTicket(value))
