@@ -160,6 +160,7 @@ describe("problems", () => {
     expect(await refused(texts, 'key,a,b\n1, ",x"')).toMatch(/^Line 2, column a: Remove the space before its quote/)
     expect(await refused(texts, "key,a,b\n1,x\r2,y")).toMatch(/^Line 2, column a: A cell has a carriage return/)
     expect(await refused(texts, `key,a\n1,x${",".repeat(30_000)}y`)).toMatch(/^Line 2: The row has 20000 cells or more/)
+    expect(await refused(texts, `key,a\n1,"${'""'.repeat(2e6)}"`)).toMatch(/^Line 2: .* more than 2000000 quotes/)
     expect(await refused(texts, "1,x\nkey,a\n2,y")).toMatch(/^Line 1: This row is above the header/)
     expect(await refused(texts, "1,x\n2,y", "--key", "id")).toMatch(/^Line 1: No line names the columns/)
     expect(await refused(texts, "")).toContain("rows is empty")

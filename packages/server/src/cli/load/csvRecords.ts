@@ -32,6 +32,9 @@ interface Fault {
 /** More than a spreadsheet has. */
 const maxCells = 20_000
 
+/** The parser needs up to 100 bytes of memory for each doubled quote of a cell. */
+const maxQuotes = 2_000_000
+
 /** The parser keeps each cell and each error of a record. So it gets a long one in steps, until one shows a fault. */
 const stepLength = 512 * 1024
 
@@ -52,10 +55,10 @@ const withoutPadding = (lines: string, { delimiter }: Dialect): string => {
   return lines.replace(new RegExp(`(^|[${end}])[^\\S\\r${end}]+(?="(?:"")*(?!"|\\s*(?:[${end}]|$)))`, "g"), "$1")
 }
 
-const lengthInQuotes = (cell: string): number => {
-  let length = cell.length + 2
-  for (let at = cell.indexOf('"'); at !== -1; at = cell.indexOf('"', at + 1)) length++
-  return length
+const countQuotes = (text: string): number => {
+  let count = 0
+  for (let at = text.indexOf('"'); at !== -1; at = text.indexOf('"', at + 1)) count++
+  return count
 }
 
 /** `record` is what the parser has found in `text` from `start` on. */
@@ -74,7 +77,7 @@ const cellsOf = (
     if (errors[0]?.index === at + 1) return faultOf(errors[0], cells.length)
     if (text[at] === '"') {
       cells.push(cell === "" ? emptyString : cell)
-      at = text.indexOf(dialect.delimiter, at + lengthInQuotes(cell)) + 1
+      at = text.indexOf(dialect.delimiter, at + cell.length + countQuotes(cell) + 2) + 1
       continue
     }
     const trimmed = cell.trim()
@@ -151,6 +154,10 @@ export const recordsOf = <E>(
       if (fault !== undefined && (isLast || !fault.isOpen))
         return fail(new Unreadable({ problem: { line, column: header.names[fault.cell ?? -1], cause: fault.cause } }))
       if (text.length > maxRowLength(limits)) return fail(tooLong(line, limits, ". Perhaps a quote is not closed"))
+      if (countQuotes(text) > maxQuotes) {
+        const cause = `The row has more than ${maxQuotes} quotes. Close its quote, or load it as JSON Lines`
+        return fail(new Unreadable({ problem: { line, cause } }))
+      }
       return Stream.succeed(records)
     }
     return blocks.pipe(
