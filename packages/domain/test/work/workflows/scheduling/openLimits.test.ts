@@ -6,9 +6,9 @@ import * as Archive from "../../../../src/admin/archive/Archive.ts"
 import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
-import { executions, signal, step } from "../../../support/workflows/support.ts"
+import { executions, loggedStep, signal, step } from "../../../support/workflows/support.ts"
 import { inOrder, inParallel, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
-import { range } from "./shop.ts"
+import { makeGauge, openShop, range } from "./shop.ts"
 import { aMinute, found, type Lines, type Open, openLines, places, usual } from "./lines.ts"
 
 law("executions of a full key wait in the order of their starts, and leave nothing behind", function* ({ log }) {
@@ -190,4 +190,21 @@ law("executions from before the deploy have no key, and don't count", function* 
   const shop = yield* openLines(usual(log))
   yield* inOrder(shop.app.work, shop.app.start, wait3s, shop.startAll("a", "a 1"), wait3s)
   assert.deepStrictEqual([log, yield* shop.listed({ key: "a" })], [["a", "a 1"], ["a 1"]])
+})
+
+law("a signal from before the start does not expire while its execution waits", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  const early = shop.withId((id) => Tx.transact(executions.signal(["Law", id], "go", { value: "go" }, 30_000)))
+  yield* inOrder(shop.app.work, shop.start("a 0"), early("a 1"), shop.start("a 1"), aMinute, shop.go("a 0"), wait3s)
+  assert.deepStrictEqual(yield* shop.states("a 0", "a 1"), ["success", "success"])
+})
+
+law("an execution that has waited for its key also keeps to its group", function* ({ log }) {
+  const { counted, gauge } = makeGauge()
+  const shop = yield* openShop(
+    (key) => inOrder(counted("work"), loggedStep(log, key)),
+    (key) => ({ open: { key: key[0]! }, group: { key: "all" } })
+  )
+  yield* inOrder(shop.startMany("a", 2), shop.startMany("b", 2), shop.app.work, aMinute)
+  assert.deepStrictEqual([log, gauge.most], [["a 0", "b 0", "a 1", "b 1"], 1])
 })
