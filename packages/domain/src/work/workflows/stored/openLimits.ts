@@ -9,7 +9,9 @@
  * Such a worker does run admitted executions, and ends them without freeing their places. These places are *stale*,
  * and `repairLines` removes them.
  */
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../backend/StoreError.ts"
@@ -49,6 +51,9 @@ interface Executions {
 
 /** How many places one transaction interrupts or repairs. */
 const pageSize = 100
+
+/** After a check of all places, the next one waits this many times as long as it took. */
+const restFactor = 20
 
 const keyOf = ([workflow]: Ref, start: Entry | undefined): PlaceKey | undefined =>
   start?.position === undefined
@@ -227,18 +232,23 @@ const repairOne = Effect.fnUntraced(function* (executions: Executions, ref: Ref)
 
 /**
  * Removes the stale places of a workflow, for as long as it runs. It does nothing until the workflow has a place. Then
- * it checks all places once, and follows the results, of which it ignores those that have freed their places.
+ * it checks all places once, and follows the results, of which it ignores those that have freed their places. If it has
+ * missed results, or an execution is gone before its key is known, it checks all places again. That runs beside the
+ * results, so that it can't make them fall behind, and many causes share one check.
  */
 export const repairLines = Effect.fnUntraced(function* (executions: Executions, workflow: string) {
   const { places, results } = executions
   yield* Tx.transact(Effect.flatMap(places.map.first({ prefix: [workflow] }), (it) => Tx.check(Option.isSome(it))))
-  const changes = yield* listen(results.changes())
-  yield* repairAll(executions, workflow)
-  yield* Stream.runForEach(changes, (change) => {
-    if (change._tag === "Gap") return repairAll(executions, workflow)
+  const [changes, isDue] = [yield* listen(results.changes()), Latch.makeUnsafe(true)]
+  const follow = Stream.runForEach(changes, (change) => {
+    if (change._tag === "Gap") return isDue.open
     if (change._tag !== "Added" || change.key[0] !== workflow || change.value.position !== undefined) return Effect.void
-    return Effect.flatMap(repairOne(executions, change.key), (isDone) =>
-      isDone ? Effect.void : repairAll(executions, workflow)
-    )
+    return Effect.flatMap(repairOne(executions, change.key), (isDone) => (isDone ? Effect.void : isDue.open))
   })
+  const checkAll = Effect.gen(function* () {
+    yield* isDue.whenOpen(isDue.close)
+    const [took] = yield* Effect.timed(repairAll(executions, workflow))
+    yield* Effect.sleep(Duration.times(took, restFactor))
+  })
+  yield* Effect.raceFirst(follow, Effect.forever(checkAll))
 }, Effect.scoped)

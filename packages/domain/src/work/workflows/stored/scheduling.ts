@@ -81,7 +81,8 @@ const SchedulingOf = Context.Reference<(payload: any) => Scheduling>("@weft/doma
  *   key.
  * - Cost: a few reads for each run in a group. Such an execution suspends at every sleep and child, and replays its
  *   journal afterwards. With more than 16 children of other workflows, it first waits for up to 5 seconds. With `open`,
- *   a start and an end each read up to `max` small entries, and conflict with the others of their key.
+ *   a start and an end each read up to `max` small entries, and conflict with the others of their key. The first
+ *   start that finds a key full, and each that is skipped, also reads the payloads of its admitted executions.
  */
 export const withScheduling = <W extends Workflow.Workflow<any, any, any, any>>(
   workflow: W,

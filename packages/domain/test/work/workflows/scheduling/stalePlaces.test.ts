@@ -3,6 +3,8 @@ import { assert } from "@effect/vitest"
 import { Effect } from "effect"
 import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
+import { Executions } from "../../../../src/work/workflows/stored/Executions.ts"
+import { repairLines } from "../../../../src/work/workflows/stored/openLimits.ts"
 import { executions, scenario } from "../../../support/workflows/support.ts"
 import { inOrder, law, resumeWith, wait3s } from "../laws.ts"
 import { range } from "./shop.ts"
@@ -12,6 +14,10 @@ import { found, openLines, places, usual } from "./lines.ts"
 const endAndKeepPlace = (id: string) =>
   Tx.transact(executions.end(["Law", id], { value: null }, "success", { at: 0, value: null }))
 
+/** The removal of the execution begins before a worker sees its end. */
+const endAndRemove = (id: string) =>
+  Tx.transact(inOrder(endAndKeepPlace(id), executions.journal.remove(["Law", id, "start", ""])))
+
 law("a worker frees a stale place at its start, and when the execution ends", function* ({ log }) {
   const shop = yield* openLines(usual(log))
   const end = shop.withId(endAndKeepPlace)
@@ -20,9 +26,6 @@ law("a worker frees a stale place at its start, and when the execution ends", fu
   assert.deepStrictEqual([log, yield* places.size], [["a 1"], 3])
   yield* inOrder(end("a 1"), wait3s)
   assert.deepStrictEqual(log, ["a 1", "a 2"])
-  // The removal of the execution begins before the worker sees its end.
-  const endAndRemove = (id: string) =>
-    Tx.transact(inOrder(endAndKeepPlace(id), executions.journal.remove(["Law", id, "start", ""])))
   yield* inOrder(shop.withId(endAndRemove)("a 2"), wait3s, end("a 3"), wait3s)
   assert.deepStrictEqual([log, yield* places.size], [["a 1", "a 2", "a 3"], 0])
 })
@@ -54,4 +57,19 @@ law("a waiting execution whose place is lost joins its line again at a resume", 
       ["a 1", "a 2", "a"]
     ]
   )
+})
+
+law("executions that are removed as they end share a few checks of all places", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  const [watched, checks] = [new Executions("workflow"), { count: 0 }]
+  const slowPage: typeof places.page = (options) => {
+    checks.count++
+    return Effect.delay(places.page(options), 100)
+  }
+  Object.assign(watched.places.map, { page: slowPage })
+  const end = shop.withId(endAndRemove)
+  yield* inOrder(shop.startMany("a", 2), Effect.forkScoped(repairLines(watched, "Law")), wait3s)
+  for (const i of range(30)) yield* inOrder(end(`without a key ${i}`), Effect.sleep(50))
+  yield* inOrder(end("a 0"), wait3s)
+  assert.deepStrictEqual([yield* shop.states("a 1"), checks.count], [["ready"], 3])
 })
