@@ -24,6 +24,8 @@ const timeOfDay =
   /^(?:(?:T|,? +)(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?:\s?([ap])m)? ?(Z|UTC|GMT|(?:UTC|GMT)?[+-]\d\d(?::?\d\d)?)?)?(?:\[([\w/+:-]+)\])?$/i
 /** JavaScript prints the name of the zone after the offset. */
 const zoneName = /(?<=GMT[+-]\d{4}) \([^()]*\)$/
+/** The command `date` prints the year last. */
+const yearAfterTime = /^(\w{3} \w{3}) +(\d\d?) (.+ (?:UTC|GMT)) (\d{4})$/
 const months = "january february march april may june july august september october november december".split(" ")
 
 const notADate = (text: string): Refusal =>
@@ -52,7 +54,7 @@ const dayOf = (text: string, reading: Reading): readonly [Day | Refusal, string]
   if (iso !== null) return [[Number(iso[1]), Number(iso[3]), Number(iso[4])], text.slice(iso[0].length)]
   const local = yearLast.exec(text)
   if (local !== null) return [inOrder(text, local, reading), text.slice(local[0].length)]
-  const words = text.replace(weekday, "")
+  const words = text.replace(yearAfterTime, "$1 $2 $4 $3").replace(weekday, "")
   const named = dayThenName.exec(words) ?? nameThenDay.exec(words)
   if (named === null) return [notADate(text), ""]
   const { day, month, year } = named.groups!
