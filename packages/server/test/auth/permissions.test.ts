@@ -73,7 +73,7 @@ describe("a user", () => {
         yield* as("admin", permissions.set("ada", { read: ["prices"], write: [] }))
         yield* as("admin", prices.set("tea", 3))
         expect(yield* as("ada", indexed.size)).toBe(1)
-        expect(yield* errorOf(find)).toMatch(/^Denied: An index of "prices" is not up to date/)
+        expect(yield* errorOf(find)).toMatch(/^Denied: .* write to "prices" .* an index is not up to date/)
         yield* as("admin", find)
         expect(yield* as("ada", find)).toEqual([["tea", 3]])
         yield* as("admin", Effect.all([prices.set("tea", 4), prices.set("coffee", 3)]))
