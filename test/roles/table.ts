@@ -60,7 +60,8 @@ const typed: Rows = {
   },
   topic: {
     read: "messages next nextId subscriptions values deadLetters",
-    write: "publishAll subscribe done failed record lock seek unsubscribe trim retryDeadLetters removeDeadLetters",
+    write: `publishAll subscribe done failed record lock seek unsubscribe unsubscribeStep trim retryDeadLetters
+      removeDeadLetters`,
     nothing: "release"
   },
   bytes: { read: "size read changes", write: "write append resize" },

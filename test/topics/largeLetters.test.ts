@@ -1,9 +1,13 @@
 /** Dead letters of subscriptions near the limits of a store. */
-import { Array, Effect, Option, Schedule, Schema, type Scope } from "effect"
+import { Array, Context, Effect, Layer, Option, Schedule, Schema, type Scope } from "effect"
+import { SocketServer } from "effect/socket/SocketServer"
 import { expect, it } from "vitest"
 import { DTopic, Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import * as Sim from "@weft/domain/testing/Sim"
+import { Client, Collections } from "@weft/server"
+import * as StoreServer from "@weft/server/StoreServer"
 
 const valueBytes = 10_000
 const news = DTopic.make("news", { value: Schema.String, timeToLive: Infinity })
@@ -42,3 +46,19 @@ it("a retry moves only as many letters as fit into a request, and later ones mov
       expect(taken.map(({ value }) => value)).toEqual(published)
     })
   ))
+
+it("a client removes a subscription with more letters than one commit can delete", () => {
+  const store = Store.layer(MemoryBackend.layer({ limits: { requestWrites: 100 } }))
+  const program = Effect.gen(function* () {
+    const mail = yield* news.subscribe("mail")
+    yield* Effect.replicateEffect(Effect.andThen(news.publish("x"), giveUp(news, "mail")), 240)
+    yield* Effect.replicateEffect(mail.retryDeadLetters(30), 4)
+    const server = yield* Layer.build(StoreServer.layerWith({ news }, { port: 0 }))
+    const remove = Effect.flatMap(Collections.remote({ news }).news.subscribe("mail"), ({ remove }) => remove)
+    yield* Effect.provide(remove, Client.layer({ news }, `weft://${Context.get(server, SocketServer).address}`))
+    expect(yield* news.subscriptions).toEqual([])
+    const again = yield* Effect.tap(news.subscribe("mail"), news.publish("new"))
+    expect([yield* again.deadLetters(), (yield* Tx.transact(again.take)).value]).toEqual([[], "new"])
+  })
+  return Effect.runPromise(Effect.provide(Effect.scoped(program), store))
+})

@@ -93,12 +93,66 @@ describe.each(sides)("a worker %s", (side) => {
     expect([site.seen.at(-1), yield* site.run(dead)]).toEqual(["-1#9", []])
   })
 
-  test("makes a dead letter of a message that kills its process, also after a retry", function* (site) {
-    for (let i = 0; i < 5; i++) site.replica(side, killsIfNegative, { retry: Schedule.recurs(1) })
-    yield* site.after(site.publish(1, -1, 2), "30 seconds")
-    expect([site.seen, yield* site.run(dead)]).toEqual([["1#1", "-1#1", "-1#2", "2#1"], [[-1, 2, crashed]]])
-    yield* site.after(site.run(retryDead()), "30 seconds")
-    expect([site.seen.slice(4), yield* site.run(dead)]).toEqual([["-1#1", "-1#2"], [[-1, 2, crashed]]])
+  test("makes a dead letter of a message that kills its process ten times, also after a retry", function* (site) {
+    const crashes = Array.makeBy(10, (i) => `-1#${i + 1}`)
+    const killTen = Effect.suspend(() => {
+      site.replica(side, killsIfNegative, { retry: Schedule.recurs(1) })
+      return Effect.sleep("15 seconds")
+    }).pipe(Effect.replicateEffect(11))
+    yield* Effect.andThen(site.publish(1, -1, 2), killTen)
+    expect([site.seen, yield* site.run(dead)]).toEqual([["1#1", ...crashes, "2#1"], [[-1, 10, crashed]]])
+    if (side !== "on a store") return
+    yield* Effect.andThen(site.run(retryDead()), killTen)
+    expect([site.seen.slice(12), yield* site.run(dead)]).toEqual([crashes, [[-1, 10, crashed]]])
+  })
+
+  test("spends no retry and none of the schedule's time on deaths that a message has not caused", function* (site) {
+    const retry = Schedule.while(spaced(100, 1).retry, ({ elapsed, input }) => input === "no" && elapsed < 5_000)
+    const idle = site.replica(side, failsIfNegative, { retry })
+    yield* Effect.andThen(site.after(site.publish(1)), Effect.sync(idle.kill))
+    const busy = site.replica(side, () => Effect.never, { retry })
+    yield* Effect.andThen(site.after(site.publish(2), "15 seconds"), Effect.sync(busy.kill))
+    site.replica(side, (_, deliveries) => (deliveries === 3 ? Effect.fail("no") : Effect.void), { retry })
+    yield* Effect.sleep("15 seconds")
+    expect([site.seen, yield* site.run(dead)]).toEqual([["1#1", "2#2", "2#3", "2#4"], []])
+  })
+
+  test("makes no dead letter of a message whose handler outages have cut off", function* (site) {
+    const outage = Effect.andThen(
+      Effect.sync(() => site.stall(30_000)),
+      Effect.never
+    )
+    const act: Act = (_, deliveries) => (deliveries === 1 ? Effect.fail("no") : deliveries < 4 ? outage : Effect.void)
+    site.replica(side, act, { retry: Schedule.recurs(1) })
+    yield* site.after(site.publish(1), "2 minutes")
+    expect([site.seen, yield* site.run(dead)]).toEqual([["1#1", "1#2", "1#3", "1#4"], []])
+  })
+
+  test("counts the crashes of a message behind an expired one that stays", function* (site) {
+    const [lasting, brief] = ["1 day", "1 second"].map((timeToLive: any) =>
+      DTopic.make("news", { value: Schema.Int, timeToLive })
+    )
+    yield* site.run(Effect.all([lasting!.publish(1), brief!.publish(2), lasting!.publish(-3)]))
+    yield* Effect.sleep("2 seconds")
+    for (let i = 0; i < 3; i++) site.replica(side, killsIfNegative)
+    yield* Effect.sleep("40 seconds")
+    expect(site.seen).toEqual(["1#1", ...[1, 2, 3].map((n) => `-3#${n} after a gap`)])
+  })
+
+  test("keeps its count and its backoff if late copies of its calls arrive", function* (site) {
+    site.replica(side, failsIfNegative, spaced("100 seconds", 2))
+    yield* site.after(site.publish(-1), "110 seconds")
+    const { next, record } = (news as any).subscription("mail")
+    const { message } = yield* site.run<any>(next)
+    const late = [
+      { _tag: "Failed", deliveries: 1, failures: 1, backoffMillis: 0 },
+      { _tag: "Begun", deliveries: 2 }
+    ]
+    for (const event of late) yield* site.run(record(message.position, event))
+    yield* Effect.sleep("80 seconds")
+    expect(site.seen).toEqual(["-1#1", "-1#2"])
+    yield* Effect.sleep("20 seconds")
+    expect(yield* site.run(dead)).toEqual([[-1, 3, "no"]])
   })
 
   test("makes no dead letter once it has lost its lock", function* (site) {
@@ -226,8 +280,9 @@ describe.each(sides)("a worker %s", (side) => {
 it.for(Array.range(0, 3).map((i) => chooseSeed() + i))("no message is lost or doubled, with the seed %i", (seed) => {
   const [site, prng, count, retries] = [new Site(seed), new Prng(seed), 30, 2]
   const isRough = seed % 2 === 0
-  const handled: Array<number> = []
+  const [handled, failed]: [Array<number>, Array<number>] = [[], []]
   const running = new Set<ReturnType<Site["replica"]>>()
+  const deaths = () => site.logs.filter((line) => line.includes("the process of a worker ended")).length
   let isCalm = false
   const start = () => {
     const act: Act = (value, _, kill) => {
@@ -236,6 +291,7 @@ it.for(Array.range(0, 3).map((i) => chooseSeed() + i))("no message is lost or do
         return kill()
       }
       const fails = !isCalm && prng.chance(value % 3 === 0 ? 0.9 : 0.2)
+      if (fails) failed.push(value)
       return Effect.delay(fails ? Effect.fail("no") : Effect.sync(() => handled.push(value)), prng.below(50))
     }
     const replica = site.replica(isRough ? prng.pick(sides) : "on a store", act, spaced(50, retries))
@@ -263,7 +319,8 @@ it.for(Array.range(0, 3).map((i) => chooseSeed() + i))("no message is lost or do
     const ended = [...handled, ...letters].toSorted((a, b) => a - b)
     // A kill or a lost session between a handler's end and its acknowledgement repeats that message.
     expect(isRough ? Array.dedupe(ended) : ended).toEqual(Array.range(0, count - 1))
-    expect(site.seen.filter((call) => Number(call.split("#")[1]) > retries + 1)).toEqual([])
+    expect(letters.filter((letter) => failed.filter((value) => value === letter).length <= retries)).toEqual([])
+    expect(site.seen.filter((call) => Number(call.split("#")[1]) > retries + 1 + deaths())).toEqual([])
     const before = handled.length
     yield* site.after(site.run(retryDead()), "20 seconds")
     expect([handled.slice(before), yield* site.run(dead)]).toEqual([letters, []])

@@ -11,6 +11,7 @@ import type { Stamp } from "@weft/domain/Key"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
+import { inSteps } from "../../client/calls/HeldWrites.ts"
 import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
@@ -28,6 +29,7 @@ import {
   maxErrorCharacters,
   messageAnnotations,
   messageOf,
+  removeByIndex,
   requireKnownOptions,
   runItemWorker,
   shorten,
@@ -36,7 +38,7 @@ import {
   type TreeDescription
 } from "@weft/domain/internal/client"
 import { beginWait } from "../../client/outageRetries.ts"
-import { isOutage } from "@weft/domain/internal/errors"
+import { isOutage, isTooLarge } from "@weft/domain/internal/errors"
 import { deadLetterMethods, deadLetterTable, undeliveredList } from "../leases/deadLetters.ts"
 import { connectionStateOf } from "../leases/remoteHandlers.ts"
 import { Grant, requestFields, requesting } from "../locks/fields.ts"
@@ -46,16 +48,17 @@ import { releaseCall } from "../locks/sessionTable.ts"
 const Last = Schema.Struct({ last: Schema.Int })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
+const stepLimit = Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: 1_024 }))
 const deliveries = Schema.Natural.check(Schema.isGreaterThan(0))
 const DeliveredWire = Schema.Struct({
   deliveries: Schema.Int,
-  isRunning: Schema.Boolean,
+  failures: Schema.Int,
   failingMillis: Schema.Finite,
   waitMillis: Schema.Finite
 })
 const EventWire = Schema.Union([
   Schema.Struct({ _tag: Schema.Literals(["Begun", "Cancelled"]), deliveries }),
-  Schema.TaggedStruct("Failed", { deliveries, backoffMillis: Schema.Finite }),
+  Schema.TaggedStruct("Failed", { deliveries, failures: deliveries, backoffMillis: Schema.Finite }),
   Schema.TaggedStruct("Dead", { deliveries, error: Schema.String })
 ])
 
@@ -70,6 +73,7 @@ interface LocalTopic<A> extends DTopic<A, any> {
       readonly hasMissed?: boolean | undefined
     }) => Call<Message<A>>
     readonly record: (position: Stamp, event: DeliveryEvent) => Call<void>
+    readonly removeStep: (limit: number) => Call<number>
     readonly nextId: (known?: string) => Effect.Effect<string, StoreError, any>
     readonly countHandler: (exit: Exit.Exit<void, string>, millis: number) => Effect.Effect<void, StoreError, any>
   }
@@ -183,6 +187,9 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     ...deadLetterTable((p) => h.subscription(p.name), undeliveredList(value), name),
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
     unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
+    unsubscribeStep: rpc("write", { ...name, limit: stepLimit }, Schema.Int, (p) =>
+      h.subscription(p.name).removeStep(p.limit)
+    ),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
     values: rpc("read", { limit: Schema.Int }, Schema.Array(value), (p) => h.values(p)),
     trim: rpc("write", { to: Schema.Union([StampWire, Last]) }, Schema.Void, (p) => h.trim(p.to))
@@ -241,6 +248,13 @@ const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, rem
   return { next, handle }
 }
 
+/** One call is one transaction, which may not fit all letters. */
+const removeOf = <A>({ send }: Stub<TopicTable<A>>, name: string) => {
+  const step = (limit: number) =>
+    Effect.map(send("unsubscribeStep", { name, limit }), (found) => [found, found] as const)
+  return inSteps(Effect.catchIf(send("unsubscribe", { name }), isTooLarge, () => Effect.asVoid(removeByIndex(step))))
+}
+
 const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, name: string): RemoteSubscription<A> => {
   const { connection, name: topic, send, store } = stub
   const { handle, next } = readerOf<A>(stub, remote, name)
@@ -285,7 +299,7 @@ const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, n
       pinnedTo(remote, send(operation, { ...payload, name } as never))
     ),
     seek: (to) => pinnedTo(remote, send("seek", { name, to })),
-    remove: pinnedTo(remote, send("unsubscribe", { name }))
+    remove: pinnedTo(remote, removeOf<A>(stub, name))
   }
 }
 

@@ -12,6 +12,7 @@ import { type Key, keysWithin, prefixEnd, successor } from "../../../core/keys/K
 import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import type { Value } from "../../../core/values/Value.ts"
+import { isExpired } from "../../../core/values/ValueMetadata.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { type Cursor, cursorOf, subscriptionPrefixOf } from "./Cursor.ts"
 
@@ -27,8 +28,8 @@ export interface Unread {
 export interface Count {
   readonly cursor: Cursor
   readonly deliveries: number
-  /** Whether the last delivery has begun, and not ended. */
-  readonly isRunning?: boolean | undefined
+  /** The deliveries whose handler has failed. Any other is running, or has crashed. */
+  readonly failures?: number | undefined
   readonly firstFailedMillis?: number | undefined
   readonly dueMillis?: number | undefined
 }
@@ -117,8 +118,10 @@ export class Backlog {
     const position = tx.get(subscriptionPrefixOf(encode([this.topic, false])) + this.part)
     if (position === undefined) return
     const items = encode([this.topic, true])
-    // A publisher must not make the cleanup conflict.
-    const [message] = tx.peek({ start: successor(items + cursorOf(position)), end: prefixEnd(items), limit: 1 })
+    // A publisher must not make the cleanup conflict. An eviction may leave one expired message (`Retention.ts`).
+    const message = tx
+      .peek({ start: successor(items + cursorOf(position)), end: prefixEnd(items), limit: 2 })
+      .find(({ value }) => !isExpired(value, tx.nowMillis()))
     const next = this.nextLetter(tx) ?? (message && { slot: "message", cursor: message.key.slice(items.length) })
     if (next === undefined || (this.countOf(tx, next)?.deliveries ?? 0) > 0) return
     this.setCount(tx, next.slot, { cursor: next.cursor, deliveries: 1 })

@@ -13,15 +13,15 @@ import { type Steps, stepTo } from "../../leases/scheduleSteps.ts"
 /** What a worker stores about the delivery with this number. Storing it twice changes nothing. */
 export type DeliveryEvent = { readonly deliveries: number } & (
   | { readonly _tag: "Begun" | "Cancelled" }
-  | { readonly _tag: "Failed"; readonly backoffMillis: number }
+  | { readonly _tag: "Failed"; readonly failures: number; readonly backoffMillis: number }
   | { readonly _tag: "Dead"; readonly error: string }
 )
 
 /** The stored count of a message, for a worker. It has lengths of time, because a client's clock may be wrong. */
 export interface Delivered {
   readonly deliveries: number
-  /** Whether the last delivery has begun, and not ended. For the holder of the lock, that means a crash. */
-  readonly isRunning: boolean
+  /** The deliveries whose handler has failed. For the holder of the lock, the others are crashes. */
+  readonly failures: number
   /** The time since the first failure. */
   readonly failingMillis: number
   /** The rest of the backoff. */
@@ -31,6 +31,8 @@ export interface Delivered {
 export interface FailedDelivery {
   readonly id: string
   readonly deliveries: number
+  /** The failures before this delivery. */
+  readonly failures: number
   /** By the clock of this process. `undefined` at the first failure. */
   readonly firstFailed: number | undefined
 }
@@ -41,8 +43,7 @@ export const maxErrorCharacters = 1_000
 export const maxBackoffMillis = 60_000
 
 /** The backoff of a worker without `retry`. */
-export const defaultBackoffMillis = (deliveries: number): number =>
-  Math.min(maxBackoffMillis, 100 * 2 ** (deliveries - 1))
+export const defaultBackoffMillis = (failures: number): number => Math.min(maxBackoffMillis, 100 * 2 ** (failures - 1))
 
 export class MessageRetries {
   private readonly label: string
@@ -55,30 +56,26 @@ export class MessageRetries {
   }
 
   after(failed: FailedDelivery, cause: Cause.Cause<unknown>): Effect.Effect<DeliveryEvent> {
-    const { deliveries } = failed
-    return Effect.map(this.backoffMillis(failed, Cause.squash(cause)), (millis) =>
+    const [{ deliveries }, failures] = [failed, failed.failures + 1]
+    return Effect.map(this.backoffMillis(failed, failures, Cause.squash(cause)), (millis) =>
       millis === undefined
         ? { _tag: "Dead", deliveries, error: shorten(messageOf(cause), maxErrorCharacters) }
         : // JSON has no infinity.
-          { _tag: "Failed", deliveries, backoffMillis: Math.min(millis, Number.MAX_SAFE_INTEGER) }
+          { _tag: "Failed", deliveries, failures, backoffMillis: Math.min(millis, Number.MAX_SAFE_INTEGER) }
     )
   }
 
   /** Returns `undefined` if the schedule has ended. A schedule that throws makes no dead letter. */
-  private backoffMillis({ deliveries, firstFailed, id }: FailedDelivery, error: unknown) {
+  private backoffMillis({ firstFailed, id }: FailedDelivery, failures: number, error: unknown) {
     const { last, retry } = this
-    const byDefault = Effect.succeed(defaultBackoffMillis(deliveries))
+    const byDefault = Effect.succeed(defaultBackoffMillis(failures))
     if (retry === undefined) return byDefault
-    const continues = last?.id === id && last.failures < deliveries && last.backoff !== undefined
+    const continues = last?.id === id && last.failures < failures && last.backoff !== undefined
     const message = `${this.label}: the retry schedule of a worker failed. The default backoff applies`
     // A schedule runs by the worker's own clock, as everywhere in Effect. Only the backoff is stored.
     return Clock.currentTimeMillis.pipe(
       Effect.flatMap((now) =>
-        stepTo(
-          () => retry,
-          { error, failures: deliveries, firstFailed: firstFailed ?? now, now },
-          continues ? last : undefined
-        )
+        stepTo(() => retry, { error, failures, firstFailed: firstFailed ?? now, now }, continues ? last : undefined)
       ),
       Effect.map((steps) => (this.last = { ...steps, id }).backoff),
       Effect.catchDefect((defect) =>

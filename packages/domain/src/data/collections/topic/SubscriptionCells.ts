@@ -129,17 +129,19 @@ export class SubscriptionCells {
       const next = backlog.letterAt(tx, cursor) ?? this.nextMessage(tx, subscription)
       if (next?.cursor !== cursor) return
       const before = backlog.countOf(tx, next)
-      // A `seek` has reset the count.
-      if ((before?.deliveries ?? 0) < deliveries - 1) return
+      // A lower count is from a `seek`. With a higher one, this is a late copy of a call that was repeated.
+      if (![deliveries - 1, deliveries].includes(before?.deliveries ?? 0)) return
       this.checkNotDropped(tx)
       if (event._tag === "Dead") return this.bury(tx, subscription, next, event)
-      const { firstFailedMillis = tx.nowMillis() } = before ?? {}
       backlog.setCount(tx, next.slot, {
+        ...before,
         cursor,
-        firstFailedMillis,
         deliveries: event._tag === "Cancelled" ? deliveries - 1 : deliveries,
-        isRunning: event._tag === "Begun",
-        dueMillis: event._tag === "Failed" ? tx.nowMillis() + event.backoffMillis : undefined
+        ...(event._tag === "Failed" && {
+          failures: event.failures,
+          firstFailedMillis: before?.firstFailedMillis ?? tx.nowMillis(),
+          dueMillis: tx.nowMillis() + event.backoffMillis
+        })
       })
     })
   }
@@ -149,8 +151,8 @@ export class SubscriptionCells {
     const count = backlog.countOf(tx, next)
     if (count === undefined) return undefined
     const now = tx.nowMillis()
-    const { deliveries, dueMillis = now, firstFailedMillis = now, isRunning = false } = count
-    return { deliveries, isRunning, failingMillis: now - firstFailedMillis, waitMillis: dueMillis - now }
+    const { deliveries, dueMillis = now, failures = 0, firstFailedMillis = now } = count
+    return { deliveries, failures, failingMillis: now - firstFailedMillis, waitMillis: dueMillis - now }
   }
 
   /** Makes a dead letter. If its error or its count would make it too large for the store, it goes without. */
@@ -201,21 +203,28 @@ export class SubscriptionCells {
     }
   }
 
-  /** Deletes the letters in steps. The last step deletes the subscription, so an interruption leaves no letter alone. */
   remove(subscription: string): Call<void> {
     const step = inSmallSteps(maxPageMessages, (limit) =>
-      this.base.operation("unsubscribe", (tx) => {
-        const keys = [this.cursorKey(subscription), this.epochKey(subscription)]
-        const { dead, key, retried } = this.backlog(subscription)
-        const ranges = [dead, retried].map((prefix) => ({ ...keysWithin(prefix), limit }))
-        tx.prefetch([], ranges)
-        const letters = ranges.flatMap((range) => tx.range(range))
-        for (const letter of letters) tx.delete(letter.key)
-        if (letters.length < limit) for (const each of [...keys, key]) tx.delete(each)
-        return letters.length < limit
-      })
+      Effect.map(this.removeStep(subscription, limit), (found) => found < limit)
     )
     return Effect.asVoid(Effect.repeat(step, { until: (isDone) => isDone }))
+  }
+
+  /**
+   * Deletes up to `limit` letters, and returns how many. With fewer it also deletes the subscription, so an interruption
+   * leaves no letter alone.
+   */
+  removeStep(subscription: string, limit: number): Call<number> {
+    return this.base.operation("unsubscribe", (tx) => {
+      const keys = [this.cursorKey(subscription), this.epochKey(subscription)]
+      const { dead, key, retried } = this.backlog(subscription)
+      const ranges = [dead, retried].map((prefix) => ({ ...keysWithin(prefix), limit }))
+      tx.prefetch([], ranges)
+      const letters = ranges.flatMap((range) => tx.range(range)).slice(0, limit)
+      for (const letter of letters) tx.delete(letter.key)
+      if (letters.length < limit) for (const each of [...keys, key]) tx.delete(each)
+      return letters.length
+    })
   }
 
   /** Whether unread messages before `next` were removed, or have expired. */

@@ -9,7 +9,8 @@
  * The lock fences the reads and acknowledgements. Of the handler, it fences only the writes (`fencingWrites`), because a
  * client under a lock can make no call to a partition. The handler is also interrupted when the lock's session ends.
  *
- * The store counts the deliveries of a message (`Backlog.ts`), so the next holder of the lock continues the count.
+ * The store counts the deliveries of a message (`Backlog.ts`), so the next holder of the lock continues the count. As
+ * with jobs, crashes count apart from failures, because a process can die or lose its lock for any reason.
  */
 import * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
@@ -29,7 +30,7 @@ import { fenceNextPart } from "../../../stm/fences/ambientFences.ts"
 import { type Fence, Fences, fencesIn } from "../../../stm/fences/LockFences.ts"
 import { endRegion, type Region } from "../../../stm/interop/asyncContext.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
-import { crashMessage } from "../../leases/crashes.ts"
+import { crashMessage, isCulprit } from "../../leases/crashes.ts"
 import { type GraceOptions, retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { logOnFailure } from "../../leases/workerLifecycle.ts"
 import type { SlotLeases } from "../../leases/SlotLeases.ts"
@@ -233,18 +234,19 @@ export class SubscriptionWorker<M extends Positioned> {
         if (unsettled !== undefined) yield* unsettled.settle
         this.unsettled = this.failed = undefined
         if (failed !== undefined && !hasSchedule)
-          yield* this.backOff(failed.id, defaultBackoffMillis(failed.deliveries))
+          yield* this.backOff(failed.id, defaultBackoffMillis(failed.failures + 1))
         const next = yield* Effect.raceFirst(source.next, this.untilIdle())
         const { delivered, message } = next
         const id = idOf(message.position)
-        if (delivered === undefined) return { ...next, session, id, deliveries: 1, firstFailed: undefined }
-        const { deliveries, failingMillis, isRunning, waitMillis } = delivered
+        if (delivered === undefined) return { ...next, session, id, deliveries: 1, failures: 0, firstFailed: undefined }
+        const { deliveries, failingMillis, failures, waitMillis } = delivered
         // The schedule needs that time by the worker's own clock.
-        const last = { ...next, session, id, deliveries, firstFailed: (yield* Clock.currentTimeMillis) - failingMillis }
-        if (hasSchedule && isRunning) this.fail(last, Cause.fail(new Error(crashMessage)))
+        const firstFailed = failures === 0 ? undefined : (yield* Clock.currentTimeMillis) - failingMillis
+        if (hasSchedule && isCulprit(deliveries - failures, 1))
+          yield* source.record(message.position, { _tag: "Dead", deliveries, error: crashMessage })
         // A `seek` to the same message ends a backoff too, but wakes no worker.
         else if (hasSchedule && waitMillis > 0) yield* this.backOff(id, Math.min(waitMillis, maxBackoffMillis))
-        else return yield* this.begin({ ...last, deliveries: deliveries + 1 })
+        else return yield* this.begin({ ...next, session, id, deliveries: deliveries + 1, failures, firstFailed })
       }
     }).pipe(Effect.catchIf(isUndecodable, (error) => this.giveWay(error)))
   }
