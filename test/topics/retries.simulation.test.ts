@@ -142,6 +142,7 @@ describe.each(sides)("a worker %s", (side) => {
   test("keeps its count and its backoff if late copies of its calls arrive", function* (site) {
     site.replica(side, failsIfNegative, spaced("100 seconds", 2))
     yield* site.after(site.publish(-1), "110 seconds")
+    // The cast reaches the methods that a server calls.
     const { next, record } = (news as any).subscription("mail")
     const { message } = yield* site.run<any>(next)
     const late = [
