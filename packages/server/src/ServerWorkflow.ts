@@ -12,6 +12,7 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import * as Result from "effect/Result"
+import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
 import type * as Types from "effect/Types"
 import * as DurableDeferred from "effect/workflow/DurableDeferred"
@@ -19,7 +20,7 @@ import type * as Workflow from "effect/workflow/Workflow"
 import type { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { checkOptions } from "@weft/domain/internal/client"
-import { denied } from "@weft/domain/internal/errors"
+import { denied, invalidInput } from "@weft/domain/internal/errors"
 import { findExecution, ownExecutions } from "@weft/domain/internal/workflowsForClients"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
@@ -44,9 +45,16 @@ const reasons = {
   defect: "has ended with a defect, which `weft workflow show` prints"
 }
 
-/** Effect's engine dies of an error of the store. But the client must retry after an outage. */
+/**
+ * Effect's engine dies of an error of the store, but the client must retry after an outage. It also dies of a value
+ * that it can't store, such as one that is too deep, and that is the client's input.
+ */
 const withStoreErrors = <A, R>(call: Effect.Effect<A, never, R>) =>
-  Effect.catchDefect(call, (defect) => (StoreError.is(defect) ? Effect.fail(defect) : Effect.die(defect)))
+  Effect.catchDefect(call, (defect) => {
+    if (StoreError.is(defect)) return Effect.fail(defect)
+    if (!Schema.isSchemaError(defect)) return Effect.die(defect)
+    return Effect.fail(invalidInput(`A workflow can't store this value: ${defect.message}. Nothing was done`))
+  })
 
 const localOf = (workflow: Workflow.AnyWithProps, signals: Signals, allows?: Allows<any, any, any>): LocalWorkflow => {
   const nameOf = (id: string) => `Execution ${JSON.stringify(id)} of workflow ${JSON.stringify(workflow._tag)}`

@@ -229,6 +229,21 @@ it("a wait outlasts the client's timeout, even if it begins while no server is u
     expect(yield* Fiber.join(waiting)).toEqual({ cents: 5n, decision: "yes" })
   }))
 
+it("a payload or a signal that is too deep to store is invalid input", () => {
+  const Any = Workflow.make("Any", { payload: { value: Schema.Unknown }, idempotencyKey: () => "" })
+  const api = {
+    any: ServerWorkflow.make(Any, { signals: { any: DurableDeferred.make("any", { success: Schema.Unknown }) } })
+  }
+  const { any } = Collections.remote(api)
+  const deep = JSON.parse("[".repeat(300) + "]".repeat(300))
+  return withServer(api, function* ({ page }) {
+    const { use } = yield* page("ada")
+    expect(yield* endOf(use(any.start({ value: deep })))).toBe("InvalidInput")
+    const id = yield* use(any.start({ value: [] }))
+    expect(yield* endOf(use(any.signal(id, "any", deep)))).toBe("InvalidInput")
+  })
+})
+
 it("an execution that has expired is gone", () =>
   withServer(plain, function* ({ page, work }) {
     yield* work(orderWorker, { keep: "1 second" })
