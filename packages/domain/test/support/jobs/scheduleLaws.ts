@@ -158,9 +158,47 @@ export const scheduleLaws: ReadonlyArray<Law> = [
       const jobs = make("law-backlog-fails")
       yield* jobs.repeat("tick", "1 second", 1, { catchUp: "1 hour" })
       yield* Effect.andThen(goTo(jobs, 2_500), failNext(jobs))
-      yield* Effect.andThen(goTo(jobs, 3_000), failNext(jobs))
+      yield* goTo(jobs, 3_000)
+      // If the next job existed already, cancelling it would let a third one start during the last attempt.
+      assert.equal((yield* only(jobs)).lastJob, "tick@1970-01-01T00:00:01.000Z")
+      yield* failNext(jobs)
       yield* expectStates(jobs, { "tick@1970-01-01T00:00:01.000Z": "dead" })
       assert.deepEqual(yield* timesRun(jobs), [2_000, 3_000])
+    })
+  },
+  {
+    name: "a schedule that catches up may be due together with the job that it waits for",
+    run: Effect.gen(function* () {
+      const jobs = make("law-backlog-together")
+      const [hour, catchUp] = [3_600_000, "1 day"] as const
+      // This job is from before `catchUp` was set.
+      yield* Effect.andThen(jobs.repeat("tick", hour, 1), goTo(jobs, hour))
+      yield* jobs.process((_, run) => run.postpone(1.2 * hour))
+      yield* Effect.andThen(jobs.repeat("tick", hour, 1, { catchUp }), goTo(jobs, 2.5 * hour))
+      assert.deepEqual(yield* timesRun(jobs), [hour, 2 * hour])
+      yield* Effect.all([goTo(jobs, 3.2 * hour), failNext(jobs), goTo(jobs, 4.5 * hour), failNext(jobs)])
+      yield* expectStates(jobs, { "tick@1970-01-01T03:00:00.000Z": "dead" })
+      assert.deepEqual(yield* timesRun(jobs), [4 * hour])
+    })
+  },
+  {
+    name: "a schedule that catches up counts the occurrences that leave its window, until its next job",
+    run: Effect.gen(function* () {
+      const jobs = make("law-backlog-window")
+      const skippedAt = (millis: number) =>
+        Effect.map(Effect.andThen(goTo(jobs, millis), only(jobs)), (it) => it.skipped)
+      yield* jobs.repeat("tick", "1 second", 1, { catchUp: 1_200 })
+      assert.deepEqual(yield* Effect.forEach([1_000, 3_500, 4_500], skippedAt), [0, 1, 2])
+      assert.deepEqual([yield* timesRun(jobs), (yield* only(jobs)).skipped], [[1_000, 4_000], 0])
+    })
+  },
+  {
+    name: "`retry` of a schedule keeps its backlog, also if its last job has missed its deadline",
+    run: Effect.gen(function* () {
+      const jobs = make("law-backlog-late")
+      yield* jobs.repeat("tick", "1 second", 1, { catchUp: "1 hour", startWithin: 1_700 })
+      yield* Effect.all([goTo(jobs, 2_500), TestClock.setTime(2_800), jobs.retry("tick")])
+      assert.deepEqual([yield* timesRun(jobs), (yield* only(jobs)).nextMillis], [[2_800, 2_000], 3_000])
     })
   },
   {
@@ -263,6 +301,7 @@ export const scheduleLaws: ReadonlyArray<Law> = [
         yield* expectRefusal(jobs.repeat("a", interval, 1), "InvalidInput", /interval/)
       // As a caller without types would.
       yield* expectRefusal(jobs.repeat("a", "0 7 * * *" as "1 second", 1), "InvalidInput", /DJobs\.cron/)
+      yield* expectRefusal(jobs.repeat("a", "@daily" as "1 second", 1), "InvalidInput", /DJobs\.cron/)
       yield* expectRefusal(jobs.repeat("a", 1, 1, { start: "soon" }), "InvalidInput", /\bsoon\b/)
       yield* expectRefusal(jobs.repeat("a", 1, 1, { start: 2, end: 1 }), "InvalidInput", /before it starts/)
     })

@@ -68,6 +68,18 @@ describe("times without a job", () => {
 
   it("are counted up to the schedule's end", async () => {
     expect((await outage("1 hour", 9.5 * hour, {}, 3)).logs).toEqual([expect.stringContaining("missed 3 times")])
+    expect((await outage("1 hour", 9.5 * hour, {}, 0)).logs).toEqual([])
+  })
+
+  it("are counted without a limit for an interval", async () => {
+    expect((await outage("1 hour", 2_000.5 * hour)).logs).toEqual([expect.stringContaining("missed 2000 times")])
+  })
+
+  it("are none if a schedule gets other times, whether it is due or not", async () => {
+    const change = (after: number) =>
+      play(Effect.all([bills.repeat("a", hour, null), Effect.sleep(after), bills.repeat("a", day, null), work(500)]))
+    const [early, late] = [await change(0), await change(1.5 * hour)]
+    expect([early.logs, late.logs, late.result[3].length]).toEqual([[], [], 1])
   })
 
   it("are counted up to a limit for a Cron", async () => {
@@ -97,8 +109,25 @@ describe("catchUp", () => {
   })
 
   it("keeps to `startWithin`", async () => {
-    const { result } = await outage("1 hour", 9.5 * hour, { catchUp: "1 day", startWithin: "2 hours" })
-    expect(result.jobs).toEqual([8, 9])
+    const { logs, result } = await outage("1 hour", 9.5 * hour, { catchUp: "1 day", startWithin: "2 hours" })
+    expect([result.jobs, logs]).toEqual([[8, 9], [expect.stringContaining("missed 8 times")]])
+  })
+
+  it("adds jobs whose value is larger than a page", async () => {
+    const films = DJobs.make("films", { value: Schema.String })
+    const set = films.repeat("a", hour, "x".repeat(100_000), { catchUp: "1 day", overlap: "allow" })
+    const run = Effect.timeout(
+      films.process((film) => Effect.succeed(film.length)),
+      1_000
+    )
+    const { result } = await play(Effect.all([set, Effect.sleep(3 * hour), run, run]))
+    expect(result.slice(2)).toEqual([100_000, 100_000])
+  })
+
+  it("takes an earlier start", async () => {
+    const set = (start?: string) => bills.repeat("a", hourly, null, { catchUp: "1 day", start })
+    const { result } = await play(Effect.all([set("2100-01-01"), set(), work(1.5 * hour)]))
+    expect(result[2]).toHaveLength(1)
   })
 
   /** Leaves a schedule with a job for hour 0 and a backlog up to hour 4, calls `change`, and starts a worker. */

@@ -85,19 +85,19 @@ const catchUp = (tx: TxView, cells: States, job: StoredJob, pageSize: number): b
   const missed = countMissed(tx, cells.name, job.id, timed, ready, after, why)
   const following = (time: number) => unlessEnded(timed, timeAfter(timed, time))
   let next = following(after)
-  const isDue = next !== undefined && next <= now
-  const mustWait = isDue && isBusy(tx, cells, job)
+  const mustWait = isBusy(tx, cells, job)
   // A job has until the first time after it was added, however old its own time is.
   const isOverdue = ({ added }: JobMetadata) => (timeAfter(timed, added) ?? now) <= now
-  const failing = mustWait ? giveLastAttempt(tx, cells, lastOf(job)!, isOverdue) : undefined
-  const count = before.overlap === "allow" ? pageSize : Number(!mustWait || failing !== undefined)
+  // The next time keeps its place in the backlog, so its job is added only after that last attempt.
+  const isFailing = mustWait && giveLastAttempt(tx, cells, lastOf(job)!, isOverdue) !== undefined
+  const count = before.overlap === "allow" ? pageSize : Number(!mustWait)
   const times: Array<number> = []
   for (; next !== undefined && next <= now && times.length < count; next = following(next)) times.push(next)
   JobCells.prefetchJobs(
     tx,
     times.map((time) => [cells, scheduledId(job.id, time)])
   )
-  for (const time of times) addScheduled(tx, cells, job, time, failing)
+  for (const time of times) addScheduled(tx, cells, job, time)
   const skipped = (times.length === 0 ? (before.skipped ?? 0) : 0) + missed
   const schedule = { ...before, last: times.at(-1) ?? before.last, skipped: skipped || undefined }
   if (next === undefined) cells.delete(tx, job)
@@ -106,7 +106,7 @@ const catchUp = (tx: TxView, cells: States, job: StoredJob, pageSize: number): b
     const backlog = { next, last: schedule.last! }
     cells.move(tx, job, { ...job.metadata, ready: timeAfter(timed, now) ?? now + 1, backlog, schedule })
   }
-  return failing !== undefined || (mustWait && askForWakeUp(tx, cells, lastOf(job)!))
+  return (mustWait && askForWakeUp(tx, cells, lastOf(job)!)) || isFailing
 }
 
 /** A job from before `catchUp` was set, or from an import, lacks `wakesSchedule`. Returns whether this has set it. */
