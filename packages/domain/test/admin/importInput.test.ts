@@ -50,6 +50,13 @@ test("large numbers and other spellings of a date that mean one thing are stored
   }
 })
 
+test("a long number in a string is only text", function* () {
+  const text = '\\"9007199254740993" \\'
+  yield* map.set("a", { ...row, text })
+  yield* imported(Stream.succeed(yield* exported))
+  expect(yield* map.get("a")).toEqual(Option.some({ ...row, text }))
+})
+
 test("an endless line is refused", function* (text) {
   const endless = Stream.concat(
     Stream.succeed(text.split("Köln")[0]!),
@@ -85,4 +92,15 @@ test("a value whose JSON is too long for a line is exported as bytes", function*
   const text = yield* Stream.mkString(Archive.export([wide]))
   yield* Stream.runDrain(Archive.import([wide], Stream.succeed(text), { replace: true }))
   expect(Option.getOrThrow(yield* wide.get(1))).toHaveLength(9_000)
+})
+
+test("a line of an earlier export may repeat the names of its Schema any number of times", function* () {
+  const name = "n".repeat(2_000)
+  const wide = DMap.make("wide", { key: Schema.Int, value: Schema.Array(Schema.Struct({ [name]: Schema.Int })) })
+  yield* wide.set(1, [])
+  const value = JSON.stringify(Array.makeBy(10_000, (i) => ({ [name]: i })))
+  const text = (yield* Stream.mkString(Archive.export([wide]))).replace('"value":[]}', `"value":${value}}`)
+  const chunks = Array.makeBy(Math.ceil(text.length / 65_536), (i) => text.slice(i * 65_536, (i + 1) * 65_536))
+  yield* Stream.runDrain(Archive.import([wide], Stream.fromIterable(chunks), { replace: true }))
+  expect(Option.getOrThrow(yield* wide.get(1))).toHaveLength(10_000)
 })

@@ -9,14 +9,24 @@ import { hasNode } from "../../data/schema/codec/readBack.ts"
 import { typeIdOf } from "../../data/schema/keys/keyParts.ts"
 
 /** Throws `RoundedNumber` for a number that JavaScript can't hold, and `SyntaxError` as `JSON.parse` does. */
-export const parseExactly = (text: string): unknown =>
-  // A reviver is slow, and shorter numbers are safe.
-  /\d{16}|\d[eE]\+?\d{3}/.test(text) ? JSON.parse(text, refuseRounded) : JSON.parse(text)
+export const parseExactly = (text: string): unknown => {
+  const json: unknown = JSON.parse(text)
+  // Shorter numbers are safe.
+  if (!/\d{16}|\d[eE]\+?\d{3}/.test(text)) return json
+  // A reviver would be recursive, and a value of an earlier export may be deep.
+  let isInString = false
+  for (const [token] of text.matchAll(/\\.|"|-?\d[\d.eE+-]*/g)) {
+    if (token === '"') isInString = !isInString
+    else if (!isInString) refuseRounded(token)
+  }
+  return json
+}
 
-const refuseRounded = (_: string, value: unknown, { source = "" }: { readonly source?: string } = {}): unknown => {
-  if (typeof value !== "number" || source === String(value)) return value
+const refuseRounded = (source: string): void => {
+  const value = Number(source)
+  if (source === String(value)) return
   const digits = /^(-?\d+)(\.0*)?$/.exec(source)?.[1]
-  if (Number.isFinite(value) && (digits === undefined || BigInt(digits) === BigInt(value))) return value
+  if (Number.isFinite(value) && (digits === undefined || BigInt(digits) === BigInt(value))) return
   throw new RoundedNumber(`has the number ${source.slice(0, 40)}, which would be stored as ${value}`)
 }
 

@@ -8,8 +8,8 @@ import { defaults, type Limits } from "../../core/commits/Limits.ts"
 const maxStepCharacters = 4_000_000
 
 /**
- * The memory that one line may take. JSON needs up to six characters for a byte of a value. An export writes a value as
- * bytes if it would need much more.
+ * The memory that one line may take, apart from names. JSON needs up to six characters for a byte of a value. An export
+ * writes a value as bytes if it would need much more.
  */
 export const maxLineBytes = ({ valueBytes }: Limits): number => Math.max(8 * valueBytes, 2 * shortLineCharacters)
 
@@ -21,12 +21,23 @@ export const tooLong: unique symbol = Symbol.for("@weft/domain/lineTooLong")
 
 export type Text = string | typeof tooLong
 
+/** The longest string of V8. No export has a longer line. */
+const maxCharacters = 2 ** 29 - 24
+
+/** A string that may be a name. A chunk may begin inside a string, so what stands between two strings is excluded. */
+const name = /"([^",:{}[\]][^"]{0,9999})":?/g
+
 class Splitter {
   private readonly maxLines: number
   private readonly maxBytes: number
   /** The beginning of a line whose end has not come yet. */
   private open = ""
   private openBytes = 0
+  /**
+   * The strings of the first line, which describes the Schemas. A stored value does not repeat the names of its fields
+   * and its literals, but an export of an earlier release does, however long that makes a line.
+   */
+  private names: ReadonlySet<string> | undefined = undefined
   /** Whether the last chunk has ended with CR. An LF that follows belongs to it. */
   private isAfterReturn = false
   private step: Array<Text> = []
@@ -44,8 +55,9 @@ class Splitter {
     const parts = (this.isAfterReturn && chunk.startsWith("\n") ? chunk.slice(1) : chunk).split(/\r\n?|\n/)
     this.isAfterReturn = chunk.endsWith("\r")
     for (const [i, part] of parts.entries()) {
-      this.openBytes += /[\u0100-\uffff]/.test(part) ? 2 * part.length : part.length
-      if (this.openBytes > this.maxBytes) return [...this.steps, [...this.step, tooLong]]
+      this.openBytes += this.bytesOf(part)
+      if (this.openBytes > this.maxBytes || this.open.length + part.length > maxCharacters)
+        return [...this.steps, [...this.step, tooLong]]
       this.open += part
       if (i < parts.length - 1) this.endLine()
     }
@@ -58,7 +70,14 @@ class Splitter {
     return this.steps
   }
 
+  private bytesOf(part: string): number {
+    const isLong = this.open.length + part.length > shortLineCharacters / 8
+    const rest = isLong ? part.replaceAll(name, (all, text) => (this.names?.has(text) === true ? "" : all)) : part
+    return /[\u0100-\uffff]/.test(rest) ? 2 * rest.length : rest.length
+  }
+
   private endLine(): void {
+    if (this.names === undefined && this.open.trim() !== "") this.names = new Set(this.open.split('"'))
     if (this.characters + this.open.length > maxStepCharacters) this.endStep()
     this.step.push(this.open)
     this.characters += this.open.length
