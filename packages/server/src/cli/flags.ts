@@ -2,9 +2,10 @@
 import * as Console from "effect/Console"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import * as Stream from "effect/Stream"
 import * as Flag from "effect/cli/Flag"
 import { durationSyntax, millisOfText } from "@weft/domain/internal/durations"
-import { printRows, type Row } from "./output.ts"
+import { printRows, type Row, rowPrinter } from "./output.ts"
 
 export const optional = <A>(flag: Flag.Flag<A>, description: string) =>
   flag.pipe(Flag.withDescription(description), Flag.optional)
@@ -46,3 +47,19 @@ export const noteLimit = (limit: number, count: number): Effect.Effect<void> =>
 /** Prints rows, and notes if the default `--limit` may have left some out. */
 export const printPage = (isJson: boolean, rows: ReadonlyArray<Row>, limit: number): Effect.Effect<void> =>
   Effect.andThen(printRows(isJson, rows), noteLimit(limit, rows.length))
+
+/** Like `printPage`, for rows that may not fit into memory together. Returns their number. */
+export const printStream = Effect.fnUntraced(function* <E, R>(
+  isJson: boolean,
+  rows: Stream.Stream<Row, E, R>,
+  limit: number
+) {
+  const { flush, print } = rowPrinter(isJson)
+  const count = yield* Stream.runFoldEffect(
+    rows,
+    () => 0,
+    (sum, row) => Effect.as(print(row), sum + 1)
+  )
+  yield* Effect.andThen(flush, noteLimit(limit, count))
+  return count
+})

@@ -65,6 +65,39 @@ export const printRows = (isJson: boolean, rows: ReadonlyArray<Row>): Effect.Eff
   return rows.length === 0 ? Effect.void : Console.log(table(rows, process.stdout.columns))
 }
 
+/** Waits for a slow reader, because Node keeps in the heap what that has not taken yet. */
+const printAndDrain = (text: string): Effect.Effect<void> =>
+  Effect.flatMap(Console.log(text), () =>
+    process.stdout.writableNeedDrain
+      ? Effect.callback<void>((resume) => void process.stdout.write("", () => resume(Effect.void)))
+      : Effect.void
+  )
+
+/** The characters of the rows that one table aligns. */
+const maxTableCharacters = 8_000_000
+
+/** Prints rows one by one. Rows that are too long for one table become several, so call `flush` after the last. */
+export const rowPrinter = (isJson: boolean) => {
+  const rows: Array<Row> = []
+  let characters = 0
+  let header: string | undefined
+  const flush = Effect.suspend(() => {
+    if (rows.length === 0) return Effect.void
+    const text = table(rows.splice(0), process.stdout.columns)
+    const [end, previous] = [text.indexOf("\n"), header]
+    header = text.slice(0, end).replaceAll(/ +/g, " ")
+    characters = 0
+    return printAndDrain(header === previous ? text.slice(end + 1) : text)
+  })
+  const print = (row: Row): Effect.Effect<void> => {
+    const json = JSON.stringify(row)
+    if (isJson) return printAndDrain(json)
+    rows.push(row)
+    return (characters += json.length) > maxTableCharacters ? flush : Effect.void
+  }
+  return { print, flush }
+}
+
 /** Prints one of many values, on a line of its own. */
 export const printLine = (isJson: boolean, value: unknown): Effect.Effect<void> =>
   Console.log(isJson ? JSON.stringify(value) : textOf(value))

@@ -12,7 +12,8 @@ import { searchStep, type Step } from "../../admin/mapSearch.ts"
 import type { Read } from "../../admin/Viewer.ts"
 import { name, open, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
-import { limit, optional, printPage, reveal } from "../flags.ts"
+import { limit, noteLimit, optional, reveal } from "../flags.ts"
+import { rowPrinter } from "../output.ts"
 import { progress } from "../progress.ts"
 
 type Steps = (cursor: string | undefined) => Read<Step>
@@ -35,21 +36,36 @@ const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string,
 })
 
 /**
- * Runs the steps of a search until it has found `maxMatches` entries, or the search has ended. Of the entries that
+ * Runs the steps of a search until it has printed `maxMatches` entries, or the search has ended. Of the entries that
  * can't be read, it keeps only their number and the first one.
  */
-const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps, maxMatches: number) {
+const printMatches = Effect.fnUntraced(function* (
+  { entry }: OrderedMap,
+  steps: Steps,
+  maxMatches: number,
+  isJson: boolean
+) {
+  const { flush, print } = rowPrinter(isJson)
   const count = yield* progress("entries", yield* entry.handle.size)
-  const matches = new Map<string, Found>()
+  const matches = new Set<string>()
   const warnings = new Set<string>()
   const unreadable: { count: number; first?: Found | undefined } = { count: 0 }
   let cursor: string | undefined
   do {
     const step = yield* steps(cursor)
-    for (const each of step.found) {
-      const id = JSON.stringify(toJson(entry.key, each.key))
-      // `cells` has the entry's index key. It is printed only if there is a warning, which refers to it.
-      if (!matches.has(id)) matches.set(id, step.warning === undefined ? { ...each, cells: undefined } : each)
+    for (const { cells, key, value } of step.found) {
+      const keyJson = toJson(entry.key, key)
+      const id = JSON.stringify(keyJson)
+      if (matches.has(id) || matches.size === maxMatches) continue
+      matches.add(id)
+      yield* print({
+        key: keyJson,
+        // `cells` has the entry's index key. It is printed only if there is a warning, which refers to it.
+        ...(step.warning !== undefined && cells),
+        ...(Result.isSuccess(value)
+          ? { value: entry.toJson(value.success) }
+          : { unreadable: value.failure.reason.message })
+      })
     }
     if (step.warning !== undefined) warnings.add(step.warning)
     unreadable.count += step.unreadable.length
@@ -57,7 +73,7 @@ const collect = Effect.fnUntraced(function* ({ entry }: OrderedMap, steps: Steps
     yield* count(step.compared)
     cursor = step.next
   } while (cursor !== undefined && matches.size < maxMatches)
-  return { matches: [...matches.values()].slice(0, maxMatches), warnings, unreadable }
+  return { flush, printed: matches.size, warnings, unreadable }
 }, Effect.scoped)
 
 const reasonOf = ({ value }: Found): string => (Result.isFailure(value) ? value.failure.reason.message : "")
@@ -84,21 +100,14 @@ export const find = Command.make(
     const steps: Steps = Option.isSome(index)
       ? yield* stepsInIndex(map, text, index.value)
       : (cursor) => searchStep(map, text, cursor)
-    const { matches, unreadable, warnings } = yield* collect(map, steps, limit)
+    const { flush, printed, unreadable, warnings } = yield* printMatches(map, steps, limit, json)
     for (const warning of warnings) yield* Console.error(warning)
-    const rows = matches.map(({ cells, key, value }) => ({
-      key: toJson(entry.key, key),
-      ...cells,
-      ...(Result.isSuccess(value)
-        ? { value: entry.toJson(value.success) }
-        : { unreadable: value.failure.reason.message })
-    }))
-    yield* printPage(json, rows, limit)
+    yield* Effect.andThen(flush, noteLimit(limit, printed))
     if (unreadable.first !== undefined)
       return yield* refuse(
         `${unreadable.count} of the values can't be read, so their entries may match, too. The first has the key ${JSON.stringify(toJson(entry.key, unreadable.first.key))}. ${reasonOf(unreadable.first)}`
       )
-    if (rows.length > 0) return
+    if (printed > 0) return
     const hint = map.hidesSecrets && Option.isNone(index) ? " Only --reveal searches the Redacted fields." : ""
     return yield* new NothingThere({ message: `${name} has no entry for ${text}. Search is case-sensitive.${hint}` })
   }, inStore)

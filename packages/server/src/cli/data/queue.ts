@@ -1,14 +1,16 @@
 /** The command `weft queue`. It adds, takes and lists the items of queues. */
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import type { StreamsValues } from "@weft/domain/internal"
 import { revealIf } from "../../admin/secrets.ts"
 import { workOfQueue } from "../../admin/work.ts"
 import { fromText, name, open, writable } from "../collections.ts"
 import { inStore, NothingThere, target } from "../common.ts"
-import { duration, printPage, reveal, toggle, withDefault } from "../flags.ts"
+import { duration, printPage, printStream, reveal, toggle, withDefault } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
 import { printValue } from "../output.ts"
 import { listFlags, undeliveredRows, wantsUndelivered, workCommands } from "./work.ts"
@@ -59,10 +61,14 @@ const list = Command.make(
   Effect.fnUntraced(function* ({ json, name, ...which }) {
     const entry = yield* openQueue(name)
     const { limit } = which
-    const rows = wantsUndelivered(which)
-      ? yield* undeliveredRows(workOfQueue(entry), which)
-      : (yield* entry.handle.values({ limit })).map((value) => ({ value: entry.toJson(value) }))
-    yield* printPage(json, rows, limit)
+    if (wantsUndelivered(which)) return yield* printPage(json, yield* undeliveredRows(workOfQueue(entry), which), limit)
+    // The cast is right: the catalog makes local handles.
+    const values = (entry.handle as unknown as StreamsValues<number>).streamValues(limit)
+    yield* printStream(
+      json,
+      Stream.map(values, (value) => ({ value: entry.toJson(value) })),
+      limit
+    )
   }, inStore)
 ).pipe(Command.withDescription("Prints the waiting items without taking them"))
 

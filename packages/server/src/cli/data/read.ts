@@ -8,13 +8,14 @@ import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import type { StreamsValues } from "@weft/domain/internal"
 import { boundsOf, firstPartsOf } from "@weft/domain/internal/client"
 import type { Part } from "@weft/domain/Key"
 import { wholeValue } from "../../admin/contents.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
 import { fromText, name, open, toJson } from "../collections.ts"
 import { inStore, NothingThere, refuse, target } from "../common.ts"
-import { limit, printPage, reveal, toggle } from "../flags.ts"
+import { limit, printStream, reveal, toggle } from "../flags.ts"
 import { printValue, type Row } from "../output.ts"
 
 const valueAt = Effect.fnUntraced(function* (
@@ -98,12 +99,13 @@ const rowsByKey = Effect.fnUntraced(function* (entry: EntryOf<"DCounterByKey" | 
   const [from, after, until] = yield* keysOf(boundsOf(entry.key!.ast), given)
   const prefix = Option.isNone(given.prefix) ? undefined : yield* prefixOf(entry.key!, given.prefix.value)
   const range = { from, after, until, prefix, limit, reverse }
-  return entry.kind === "DSet"
-    ? (yield* entry.handle.values(range)).map((each): Row => ({ element: toJson(entry.key, each) }))
-    : (yield* entry.handle.entries(range)).map(([key, value]): Row => ({
-        key: toJson(entry.key, key),
-        value: entry.toJson(value)
-      }))
+  if (entry.kind === "DSet")
+    return Stream.fromArray(
+      (yield* entry.handle.values(range)).map((each): Row => ({ element: toJson(entry.key, each) }))
+    )
+  const entries =
+    entry.kind === "DMap" ? entry.handle.stream(range) : Stream.fromArray(yield* entry.handle.entries(range))
+  return Stream.map(entries, ([key, value]): Row => ({ key: toJson(entry.key, key), value: entry.toJson(value) }))
 })
 
 const rowsByIndex = Effect.fnUntraced(function* ({ handle, toJson }: EntryOf<"DList">, given: Bounds) {
@@ -111,10 +113,12 @@ const rowsByIndex = Effect.fnUntraced(function* ({ handle, toJson }: EntryOf<"DL
   const size = yield* handle.size
   const [first = 0, after = -1, end = size] = yield* keysOf(Schema.Int.check(Schema.isGreaterThanOrEqualTo(0)), given)
   const [low, high] = [Math.max(first, after + 1), Math.min(end, size)]
-  const from = given.reverse ? Math.max(low, high - given.limit) : low
-  const values = yield* handle.values({ from, until: Math.min(high, from + given.limit) })
-  const rows = values.map((each, i): Row => ({ index: from + i, value: toJson(each) }))
-  return given.reverse ? rows.toReversed() : rows
+  const { reverse } = given
+  const from = reverse ? Math.max(low, high - given.limit) : low
+  const until = Math.min(high, from + given.limit)
+  // The cast is right: the catalog makes local handles.
+  const values = (handle as unknown as StreamsValues<object>).streamValues({ from, until, reverse })
+  return Stream.map(values, (each, i): Row => ({ index: reverse ? until - 1 - i : from + i, value: toJson(each) }))
 })
 
 export const range = Command.make(
@@ -123,7 +127,6 @@ export const range = Command.make(
   Effect.fnUntraced(function* ({ bounds, json, name }) {
     const entry = yield* open(name, "DMap", "DSet", "DList", "DCounterByKey")
     const rows = entry.kind === "DList" ? yield* rowsByIndex(entry, bounds) : yield* rowsByKey(entry, bounds)
-    if (rows.length === 0) return yield* Console.error(`${name} has nothing in this range.`)
-    yield* printPage(json, rows, bounds.limit)
+    if ((yield* printStream(json, rows, bounds.limit)) === 0) yield* Console.error(`${name} has nothing in this range.`)
   }, inStore)
 ).pipe(Command.withDescription("Prints a map, a set or counters in key order, or a list"))

@@ -15,8 +15,8 @@ import { jobValueTest } from "../../admin/olderEntries.ts"
 import type { EntryOf } from "../../admin/Viewer.ts"
 import { name, open } from "../collections.ts"
 import { inStore, onlyInNamedLocation, onStore, refuse, showStoreError, target } from "../common.ts"
-import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
-import { printRows, printValue, type Row } from "../output.ts"
+import { limit, noteLimit, optional, reveal, toggle } from "../flags.ts"
+import { printRows, printValue, type Row, rowPrinter } from "../output.ts"
 import { progress } from "../progress.ts"
 
 const { states } = JobSchemas
@@ -103,14 +103,16 @@ export const list = Command.make(
       value: Option.getOrUndefined(Option.map(job.value, (value) => shown(toJson(value)))),
       unreadable: job.unreadable
     })
-    const rows: Array<Row> = []
+    const { flush, print } = rowPrinter(json)
+    let count = 0
     let after: DJobs.Job<unknown> | undefined
     do {
-      const page = yield* handle.list(filter, { after, limit: Math.min(pageJobs, limit - rows.length) })
-      rows.push(...page.map(rowOf))
+      const page = yield* handle.list(filter, { after, limit: Math.min(pageJobs, limit - count) })
+      for (const job of page) yield* print(rowOf(job))
+      count += page.length
       after = page.at(-1)
-    } while (after !== undefined && rows.length < limit)
-    yield* printPage(json, rows, limit)
+    } while (after !== undefined && count < limit)
+    yield* Effect.andThen(flush, noteLimit(limit, count))
   }, inStore)
 ).pipe(Command.withDescription("Prints the jobs that match. Without a filter, prints how many are in each state"))
 
