@@ -382,3 +382,13 @@ it("a server that can't read a result says so", () => {
     expect(yield* endOf(use(remote.awaitResult(id)))).toBe("Undecodable")
   })
 })
+
+it("refuses a payload that is too deep", () => {
+  const Deep = Workflow.make("Deep", { payload: { tree: Schema.Json }, idempotencyKey: () => "one" })
+  const api = { deep: ServerWorkflow.make(Deep) }
+  return withServer(api, function* ({ page }) {
+    const tree = JSON.parse("[".repeat(300) + "]".repeat(300))
+    const { reason } = yield* Effect.flip((yield* page("ada")).use(Collections.remote(api).deep.start({ tree })))
+    expect(reason).toMatchObject({ _tag: "LimitExceeded", limit: "maxValueDepth" })
+  })
+})

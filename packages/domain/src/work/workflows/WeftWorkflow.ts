@@ -218,9 +218,9 @@ const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<Workf
     })
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
-    const { encode, label } = jsonCodec(workflow.payloadSchema)
+    const { label } = jsonCodec(workflow.payloadSchema)
     const payload = {
-      json: yield* Effect.orDie(encode(given)),
+      json: yield* Payload.encode(workflow.payloadSchema, given),
       scheduling: Scheduling.choose(workflow, given),
       ...label
     }

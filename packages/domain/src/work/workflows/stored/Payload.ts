@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
 import { isSameValue, isStruct } from "../../../backend/content.ts"
 import * as Secrets from "../../../core/values/Secrets.ts"
+import { depthTestOf, tooDeep } from "../../../data/schema/codec/valueLimits.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { jsonCodec } from "./outcomes.ts"
 import type { Choice } from "./scheduling.ts"
@@ -19,9 +20,9 @@ export interface Payload {
 
 /** Returns the fields of a payload under the current Schema, both decoded and encoded. */
 const read = Effect.fnUntraced(function* (schema: Schema.Constraint, json: Schema.Json) {
-  const { decode, encode } = jsonCodec(schema)
-  const decoded: unknown = yield* decode(json)
-  return { decoded, encoded: Secrets.unlabelled(yield* encode(decoded)) }
+  const codec = jsonCodec(schema)
+  const decoded: unknown = yield* codec.decode(json)
+  return { decoded, encoded: Secrets.unlabelled(yield* codec.encode(decoded)) }
 })
 
 /**
@@ -84,11 +85,17 @@ const difference = Effect.fnUntraced(
   Effect.orElseSucceed(() => "this code can't read the old one")
 )
 
+/** Dies if the payload does not match its Schema. If it is too deep, the defect is a `StoreError`, as if it is too large. */
+export const encode = (schema: Schema.Constraint, value: unknown): Effect.Effect<Schema.Json> =>
+  Effect.catch(jsonCodec(schema).encode(value), (error) =>
+    Effect.die(depthTestOf(schema.ast)?.(value) === true ? tooDeep("The payload of a workflow") : error)
+  )
+
 export const make = Effect.fnUntraced(function* (
   schema: Schema.Constraint,
   value: unknown
 ): Effect.fn.Return<Omit<Payload, "scheduling">> {
-  const json = yield* Effect.orDie(jsonCodec(schema).encode(value))
+  const json = yield* encode(schema, value)
   // The comparison runs in a commit of the run, but only the caller has the services of the Schema.
   const context = yield* Effect.context<never>()
   return {
