@@ -47,6 +47,8 @@ const takingLong = [
   "packages/domain/test/stm/engine/unacknowledgedWrites.test.ts",
   "packages/domain/test/stm/reports.test.ts",
   "packages/domain/test/stm/slowWriters.test.ts",
+  "packages/domain/test/stm/writeLimits.test.ts",
+  "packages/server/test/collections/largeCalls.test.ts",
   "packages/domain/test/stm/verify/lookups.test.ts",
   "packages/domain/test/stm/verify/readYourWrites.test.ts",
   "packages/domain/test/stm/verify/wakeups.test.ts",

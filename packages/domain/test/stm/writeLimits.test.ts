@@ -1,8 +1,9 @@
-/** A transaction fails as soon as its writes pass a limit, and only its writes count. */
+/** A transaction fails before its writes use up the memory, and only the writes that remain count. */
 import { Array, Effect, Layer, Schema } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { maxIteratorBytes } from "../../src/data/collections/base/BulkInput.ts"
 import { DDoc, DJobs, DList, DMap, DQueue, DSet, DTopic, Store, Tx } from "../../src/index.ts"
 
 const value = Schema.String
@@ -30,7 +31,7 @@ function* times<A>(count: number, make: (i: number) => A) {
 
 for (const [limit, text] of [
   ["requestWrites", "x"],
-  ["requestBytes", "x".repeat(100_000)]
+  ["requestBytes", "x".repeat(500_000)]
 ] as const) {
   test(`an endless iterator ends at ${limit}`, function* () {
     const calls = [
@@ -43,30 +44,39 @@ for (const [limit, text] of [
     for (const call of calls) expect(yield* limitOf(call)).toBe(limit)
     expect(yield* Effect.all([map.size, list.size, queue.size])).toEqual([0, 0, 0])
   })
-
-  test(`a loop ends at ${limit}, even if it ignores errors`, function* () {
-    let i = 0
-    const bounded = Effect.forEach(Array.range(1, 3_000), (key) =>
-      Effect.ignore(
-        Effect.tap(
-          map.set(key, text),
-          Effect.sync(() => i++)
-        )
-      )
-    )
-    expect(yield* limitOf(Tx.transact(bounded))).toBe(limit)
-    expect(i).toBeLessThanOrEqual(limits.requestWrites)
-    expect(yield* map.size).toBe(0)
-  })
 }
 
+test("a loop ends, even if it ignores errors", function* () {
+  const text = "x".repeat(500_000)
+  const loop = Effect.gen(function* () {
+    for (let key = 0; key < 210; key++) yield* Effect.ignore(map.set(key, text))
+    throw new Error("The loop has not ended")
+  })
+  expect([yield* limitOf(Tx.transact(loop)), yield* map.size]).toEqual(["requestBytes", 0])
+})
+
 test("a branch is checked when it is merged", function* () {
-  let hasContinued = false
-  const body = Effect.andThen(
-    map.setMany(times(3_000, (i) => [i, "x"])),
-    Effect.sync(() => (hasContinued = true))
-  )
-  expect([yield* limitOf(Tx.transact(body)), hasContinued]).toEqual(["requestWrites", false])
+  const text = "x".repeat(500_000)
+  const body = Effect.andThen(map.setMany(times(210, (i) => [i, text])), Effect.die("The body has continued"))
+  expect(yield* limitOf(Tx.transact(body))).toBe("requestBytes")
+})
+
+test("a call that is the whole transaction ends with the page that passes requestWrites", function* () {
+  const { reason } = yield* Effect.flip(map.setMany(times(10_000, (i) => [i, "x"])))
+  expect(reason).toMatchObject({ limit: "requestWrites", actual: expect.toSatisfy((count) => count < 3_100) })
+})
+
+test("writes that are overwritten, cleared or taken again do not count", function* () {
+  const large = "x".repeat(1_000)
+  yield* map.setMany(times(3_000, (i) => [i % 1_500, i < 1_500 ? large : "small"]))
+  yield* Tx.transact(Effect.andThen(map.setMany(times(3_000, (i) => [i, large])), map.clear))
+  yield* Tx.transact(Effect.andThen(queue.offerAll(times(3_000, () => "x")), queue.pollUpTo(2_999)))
+  expect(yield* Effect.all([map.size, queue.size])).toEqual([0, 1])
+})
+
+test("a large body may still fail with its own error", function* () {
+  const body = Effect.andThen(map.setMany(times(3_000, (i) => [i, "x"])), Effect.fail("dry run"))
+  expect(yield* Effect.flip(Tx.transact(body))).toBe("dry run")
 })
 
 test("an endless branch ends, too", function* () {
@@ -101,10 +111,29 @@ test(
   {}
 )
 
+/** An entry that counts as a hundredth of `maxIteratorBytes`, and is quick to write. */
+const ballast = "x".repeat(maxIteratorBytes() / 100)
+const heavy = (text: string) => [1, text, ballast] as unknown as readonly [number, string]
+
 test("an iterator that writes nothing ends at maxIteratorBytes", function* () {
-  const text = "x".repeat(500_000)
-  expect(yield* limitOf(map.setMany(times(Infinity, () => [1, text])))).toBe("maxIteratorBytes")
-  expect(yield* limitOf(list.prependAll(times(Infinity, () => text)))).toBe("maxIteratorBytes")
+  expect(yield* limitOf(map.setMany(times(Infinity, () => heavy("x"))))).toBe("maxIteratorBytes")
+  expect(yield* limitOf(list.prependAll(times(Infinity, () => ballast)))).toBe("maxIteratorBytes")
+})
+
+test("a generator is copied at once within maxIteratorBytes", function* () {
+  let text = "at the call"
+  const written = map.setMany(times(90, () => heavy(text)))
+  text = "later"
+  yield* written
+  expect(yield* map.values()).toEqual(["at the call"])
+})
+
+test("an iterator over a Map is copied at once, however long it is", function* () {
+  const given = new Map(times(300, (i) => [i, heavy(`${i}`)]))
+  const written = map.setMany(given.values())
+  given.clear()
+  yield* written
+  expect(yield* map.values()).toEqual(["299"])
 })
 
 test("a call copies its iterator at once, and a run after the iterator has thrown writes nothing", function* () {
@@ -112,8 +141,7 @@ test("a call copies its iterator at once, and a run after the iterator has throw
   const written = map.setMany(given.entries())
   given.clear()
   yield* Effect.andThen(written, Effect.andThen(map.clear, written))
-  const text = "x".repeat(500_000)
-  const broken = map.setMany(times(Infinity, (i) => (i < 150 ? [2, text] : JSON.parse("{"))))
+  const broken = map.setMany(times(Infinity, (i) => (i < 110 ? heavy("b") : JSON.parse("{"))))
   for (let run = 0; run < 2; run++) expect((yield* Effect.exit(broken))._tag).toBe("Failure")
   expect(yield* map.entries()).toEqual([[1, "a"]])
 })

@@ -1,7 +1,7 @@
 /** A typed client refuses what no server would accept, without encoding it. */
 import { Effect, Option, Schema, SchemaGetter, Stream } from "effect"
 import { expect, it } from "vitest"
-import { Archive, DJobs, DList, DMap, Store } from "@weft/domain"
+import { Archive, DJobs, DList, DMap, DQueue, Store } from "@weft/domain"
 import { maxValueDepth } from "@weft/domain/core/commits/Limits"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Client from "../../src/Client.ts"
@@ -24,9 +24,10 @@ const api = {
   map: DMap.make("map", { key: Schema.Int, value: Counted }),
   list: DList.make("list", { value: Counted }),
   jobs: DJobs.make("jobs", { value: Counted }),
+  newest: DQueue.make("newest", { value: Schema.Int, capacity: 2, strategy: "sliding" }),
   json: DMap.make("json", { key: Schema.Int, value: Schema.Json })
 }
-const { jobs, json, list, map } = Collections.remote(api)
+const { jobs, json, list, map, newest } = Collections.remote(api)
 
 const withClient = (body: Effect.Effect<void, unknown, any>, backend = MemoryBackend.make()) =>
   run(
@@ -41,7 +42,8 @@ function* endless<A>(make: (i: number) => A) {
   for (let i = 0; ; i++) yield make(i)
 }
 
-const nested = (depth: number) => "[".repeat(depth) + "]".repeat(depth)
+/** An import looks closely at a line with so long a number. */
+const nested = (depth: number) => `${"[".repeat(depth)}1234567890123456${"]".repeat(depth)}`
 
 it("too many items and too many bytes are not encoded", () =>
   withClient(
@@ -50,7 +52,7 @@ it("too many items and too many bytes are not encoded", () =>
       encoded = 0
       expect(yield* limitOf(map.setMany(endless((i) => [i, "x"])))).toBe("requestWrites")
       expect(yield* limitOf(list.appendAll(new Array(100_001).fill("x")))).toBe("requestWrites")
-      expect(yield* limitOf(jobs.addMany(endless((i) => ({ id: `${i}`, value: "x" }))))).toBe("requestWrites")
+      expect(yield* limitOf(jobs.addMany(endless((i) => ({ value: `${i}` }))))).toBe("requestWrites")
       expect(yield* limitOf(list.appendAll(new Array(640).fill(large)))).toBe("maxFrameBytes")
       expect(yield* limitOf(map.setMany(endless(() => [1, large])))).toBe("maxIteratorBytes")
       expect(encoded).toBe(0)
@@ -62,6 +64,15 @@ it("repeated keys are sent", () =>
     Effect.gen(function* () {
       yield* json.setMany(Array.from({ length: 100_001 }, (_, i) => [1, i]))
       expect(yield* json.values()).toEqual([100_000])
+    })
+  ))
+
+it("items that the store may skip are sent if the heap has room for them", () =>
+  withClient(
+    Effect.gen(function* () {
+      expect(yield* limitOf(newest.offerAll(endless((i) => i)))).toBe("requestWrites")
+      yield* newest.offerAll(Array.from({ length: 310_000 }, (_, i) => i))
+      expect(yield* newest.values()).toEqual([309_998, 309_999])
     })
   ))
 

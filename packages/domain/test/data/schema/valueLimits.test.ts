@@ -1,5 +1,6 @@
 /** The limit on the depth of a value. */
-import { Effect, HashMap, Layer, Option, Schema, Stream } from "effect"
+import { deserialize, serialize } from "node:v8"
+import { Effect, HashMap, Layer, Option, Schema, SchemaTransformation, Stream } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
 import * as MemoryBackend from "../../../src/backend/MemoryBackend.ts"
@@ -88,6 +89,20 @@ test("a field that the Schema does not declare may be cyclic", function* () {
   row.owner = { row }
   yield* rows.setMany(new Map([[1, row]]).entries())
   expect(yield* rows.values()).toEqual([{ value: [1] }])
+})
+
+test("a value that the application's own encoder makes flat may be cyclic", function* () {
+  const graph = Schema.Uint8Array.pipe(
+    Schema.decodeTo(
+      Schema.Any,
+      SchemaTransformation.transform<any, Uint8Array>({ decode: deserialize, encode: (it) => serialize(it) })
+    )
+  )
+  const graphs = DMap.make("graphs", { key: Schema.Int, value: Schema.Struct({ graph, value }) })
+  const node = { next: {} }
+  node.next = node
+  yield* graphs.set(1, { graph: node, value: 1 })
+  expect(yield* graphs.values()).toEqual([{ graph: node, value: 1 }])
 })
 
 test("JSON far beyond valueBytes is refused before it is encoded", function* () {

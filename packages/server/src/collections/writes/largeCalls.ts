@@ -39,8 +39,8 @@ export interface Counting<A> {
   readonly maySkip?: true
 }
 
-/** Only the store knows what it skips. A call may have this many such items for each write that is allowed. */
-const itemsPerWrite = 3
+/** The memory that it takes to send a small item. */
+const itemBytes = 400
 
 const textOf = (key: unknown): unknown => {
   try {
@@ -56,7 +56,9 @@ const countWrites = <A>(input: BulkInput<A>, { keyOf, maySkip }: Counting<A>, ma
   const keys = new Set<unknown>()
   let withoutKey = 0
   let writes = 0
-  for (let from = 0; writes <= max && (from < input.items.length || input.pulledBytes <= maxIteratorBytes);) {
+  // Only the store knows what it skips. So such items count only if there are too many to send.
+  const maxBytes = maxIteratorBytes()
+  for (let from = 0; writes <= max && (from < input.items.length || input.pulledBytes <= maxBytes);) {
     const page = input.page(from, 1024)
     if (page.length === 0) break
     for (const item of page) {
@@ -66,7 +68,7 @@ const countWrites = <A>(input: BulkInput<A>, { keyOf, maySkip }: Counting<A>, ma
     }
     from += page.length
     const unsure = maySkip ? (keyOf === undefined ? withoutKey : keys.size) : 0
-    writes = withoutKey + keys.size - unsure + Math.floor(unsure / itemsPerWrite)
+    writes = withoutKey + keys.size - (unsure * itemBytes > maxBytes ? 0 : unsure)
   }
   return writes
 }

@@ -12,8 +12,21 @@ import { defaults } from "../../../core/commits/Limits.ts"
 import { typeId } from "../../../core/typeId.ts"
 import { InputBytes } from "../../../core/values/InputBytes.ts"
 
-/** How much memory the items of an iterator may take, unless they turn into writes. */
-export const maxIteratorBytes = 128 * 1024 * 1024
+/** A browser does not tell the size of its heap. */
+const heapBytes = (): number =>
+  globalThis.process?.getBuiltinModule?.("node:v8")?.getHeapStatistics().heap_size_limit ?? 0
+
+const minIteratorBytes = 128 * 1024 * 1024
+
+/**
+ * How much memory the items of an iterator may take, unless they turn into writes. Only memory tells a long iterator
+ * from an endless one, so this follows the heap.
+ */
+export const maxIteratorBytes = (): number => Math.max(minIteratorBytes, Math.floor(heapBytes() / 4))
+
+/** Whether an iterable is a collection of JavaScript, or an iterator over one. Then it ends. */
+const isInMemory = (given: any): boolean =>
+  Array.isArray(given) || ArrayBuffer.isView(given) || /^(Array|Map|Set)( Iterator)?$/.test(given[Symbol.toStringTag])
 
 /** One pull ends with the item that brings it to this many bytes. */
 const maxPullBytes = 4 * 1024 * 1024
@@ -29,11 +42,14 @@ export class BulkInput<A> {
   private failure: { readonly thrown: unknown } | undefined = undefined
 
   constructor(given: Iterable<A>) {
-    const isInMemory = Array.isArray(given) || given instanceof Set || given instanceof Map
-    const iterator = isInMemory ? undefined : given[Symbol.iterator]?.()
+    const iterator = isInMemory(given) ? undefined : given[Symbol.iterator]?.()
     this.items = iterator === undefined ? Array.from(given) : []
     this.rest = iterator
-    if (iterator !== undefined) this.pull(defaults.requestWrites + 1, defaults.requestBytes)
+    if (iterator === undefined) return
+    const maxItems = defaults.requestWrites + 1
+    // Most iterators are short, and need no look at the heap.
+    this.pull(maxItems, maxPullBytes)
+    if (!this.isComplete) this.pull(maxItems - this.items.length, maxIteratorBytes() - this.pulledBytes)
   }
 
   /** Whether `items` has all. */
@@ -49,7 +65,7 @@ export class BulkInput<A> {
 
   /** Pulls all items, for a call that needs them together. Returns an error instead of passing `maxIteratorBytes`. */
   complete(): StoreError | undefined {
-    this.pull(Infinity, maxIteratorBytes - this.pulledBytes)
+    if (!this.isComplete) this.pull(Infinity, maxIteratorBytes() - this.pulledBytes)
     return this.isComplete ? undefined : iteratorTooLong(this.pulledBytes)
   }
 
@@ -85,7 +101,7 @@ export const withAllItems = <A, B, E, R>(
 
 export const iteratorTooLong = (bytes: number): StoreError =>
   limitExceeded(
-    `The items of the iterator need more than ${maxIteratorBytes} bytes of memory (maxIteratorBytes), and it has not ended. ` +
+    `The items of the iterator need more than ${maxIteratorBytes()} bytes of memory (maxIteratorBytes), and it has not ended. ` +
       "Nothing was written. Split it into several calls, or pass an array.",
-    { limit: "maxIteratorBytes", max: maxIteratorBytes, actual: bytes }
+    { limit: "maxIteratorBytes", max: maxIteratorBytes(), actual: bytes }
   )

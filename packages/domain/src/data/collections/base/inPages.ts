@@ -16,6 +16,7 @@ import type { Value } from "../../../core/values/Value.ts"
 import { readAroundGaps, type SelectedRange } from "../../schema/keys/KeyRange.ts"
 import { pageItems } from "../../../stm/store/scan.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { tooManyWrites } from "../../../stm/kernel/writeLimits.ts"
 import { countWork } from "../../../stm/operations/countWork.ts"
 import { maxPageBytes } from "../../../stm/operations/pagesByBytes.ts"
 import { attemptOf, transact } from "../../../stm/run/runTransaction.ts"
@@ -144,9 +145,13 @@ const allPages = <A, B>(
       }
       for (const each of results) all.push(each)
       from += page.length
-      if (input.isComplete || 2 * (attempt.journal.writeCount - writeCount) >= page.length) continue
+      const written = attempt.journal.writeCount
+      // If the call is the whole transaction, nothing can take its writes back.
+      if (attempt.parent === undefined && written > attempt.engine.limits.requestWrites)
+        return yield* tooManyWrites(attempt, "requestWrites", written)
+      if (input.isComplete || 2 * (written - writeCount) >= page.length) continue
       unwrittenBytes += input.pulledBytes - pulledBytes + readBytes * (attempt.journal.entries.length - keyCount)
-      if (unwrittenBytes > maxIteratorBytes) return yield* iteratorTooLong(unwrittenBytes)
+      if (unwrittenBytes > maxIteratorBytes()) return yield* iteratorTooLong(unwrittenBytes)
     }
   })
 

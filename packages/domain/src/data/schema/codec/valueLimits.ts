@@ -25,6 +25,10 @@ export const hasAnyDepth = { "@weft/hasAnyDepth": true }
 /** The JSON of a value that is not too deep stays within this. It has more levels for type tags, and for entries of maps. */
 export const maxJsonDepth = 4 * maxValueDepth
 
+/** Whether only the application's own encoder looks into an untyped value, and stores it flat, for example as bytes. */
+const isOpaque = (ast: AST): boolean =>
+  isDefect(ast) || (isJson(ast) && ast.encoding !== undefined && !isUnbounded(ast.encoding.at(-1)!.to))
+
 /** Returns the nodes that describe one level of a value: without unions, suspensions and classes. */
 const membersOf = (asts: ReadonlyArray<AST>): ReadonlyArray<AST> => {
   const all = new Set(asts)
@@ -33,7 +37,7 @@ const membersOf = (asts: ReadonlyArray<AST>): ReadonlyArray<AST> => {
     else if (ast._tag === "Union") for (const member of ast.types) all.add(member)
     else if (ast._tag === "Declaration" && !isBuiltIn(ast)) for (const inner of ast.typeParameters) all.add(inner)
   }
-  return [...all].filter((ast) => ast._tag !== "Suspend" && ast._tag !== "Union" && !isDefect(ast))
+  return [...all].filter((ast) => ast._tag !== "Suspend" && ast._tag !== "Union" && !isOpaque(ast))
 }
 
 /** What a Schema allows at one position of a value. It finds the next positions only when a value has them. */
@@ -132,7 +136,7 @@ const isUnbounded = (ast: AST): boolean => {
     case "Union":
       return ast.types.some(isUnbounded)
     default:
-      return isJson(ast) ? !isDefect(ast) : parametersOf(ast).some(isUnbounded)
+      return isJson(ast) ? !isOpaque(ast) : parametersOf(ast).some(isUnbounded)
   }
 }
 
