@@ -14,6 +14,7 @@ import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { keysAfter, type SortKey, sortKeyOf, type StoredJob } from "./JobKeys.ts"
+import { keptPermits, TakenPermits } from "./TakenPermits.ts"
 
 /** The part of a transaction that writes derived cells. */
 export type Writes = Pick<TxView, "set" | "add" | "delete">
@@ -53,7 +54,7 @@ export class GroupCells {
   private readonly lengths: Key
   /** `(name, null, "outside", group, state, id, serial)`: the unfinished jobs that have not joined their group yet. */
   private readonly outsidePrefix: Key
-  /** A transaction that fills a large group reads all its permits for each job. So each cell is decoded only once. */
+  /** Each `add` to a group that is not full reads all its permits. So each cell is decoded only once. */
   private readonly decoded = new WeakMap<Value, Permit>()
 
   constructor(name: string) {
@@ -113,6 +114,14 @@ export class GroupCells {
       .toReversed()
   }
 
+  /** Returns the number of a permit for a job that allows `limit` of them, or `undefined` if its group is full. */
+  freePermit(tx: TxView, group: string, limit: number): number | undefined {
+    const [kept, prefix] = [keptPermits(tx), this.permits + encodePart(group)]
+    const taken = kept?.get(prefix) ?? new TakenPermits(this.permitsOf(tx, group))
+    kept?.set(prefix, taken)
+    return taken.findFree(limit)
+  }
+
   permitAt({ key, value }: Item): Permit {
     const known = this.decoded.get(value)
     if (known !== undefined) return known
@@ -131,6 +140,10 @@ export class GroupCells {
     if (from !== undefined && from !== to) tx.delete(from)
     if (to !== undefined && (from !== to || JSON.stringify(permitOf(before!)) !== JSON.stringify(permitOf(after!))))
       tx.set(to, jsonValue(permitOf(after!)))
+    const kept = keptPermits(tx)
+    const prefixOf = ({ metadata }: StoredJob) => this.permits + encodePart(metadata.group!.key)
+    if (from !== undefined) kept?.delete(prefixOf(before!))
+    if (to !== undefined) kept?.get(prefixOf(after!))?.add({ ...permitOf(after!), permit: after!.metadata.permit! })
     const [left, joined] = [before, after].map((job) =>
       job?.metadata.position === undefined ? undefined : job.metadata.group!.key
     )

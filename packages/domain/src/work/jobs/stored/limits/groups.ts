@@ -22,11 +22,11 @@ import { successor } from "../../../../core/keys/Key.ts"
 import { encodePart } from "../../../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../../../core/keys/KeyDecode.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
-import type { Permit } from "../GroupCells.ts"
 import type { JobCells } from "../JobCells.ts"
 import { keysAfter, type StoredJob } from "../JobKeys.ts"
 import type { Group, JobMetadata } from "../JobValue.ts"
 import { startMillis } from "../newJob.ts"
+import { keepingPermits } from "../TakenPermits.ts"
 import { missesDeadline } from "../times/deadlines.ts"
 import { passTurn, rankOf, takeOverPermit } from "./byPriority.ts"
 import * as Gates from "./gates.ts"
@@ -87,21 +87,6 @@ export const readsForLeave = (cells: JobCells, groups: ReadonlyArray<Group>) => 
 })
 
 /**
- * Returns the number of a free permit, or `undefined` if the group is full. Jobs of one group may give different
- * limits. The lowest limit counts, among the new job and the jobs that have a permit.
- *
- * A group with a held job counts as full. Further jobs would only be held, too. They would all try the gate again each
- * time that the rate limit allows one start.
- */
-const findFreePermit = (taken: ReadonlyArray<Permit>, limit: number): number | undefined => {
-  if (taken.length >= limit) return undefined
-  if (taken.some(({ concurrency, heldSince }) => taken.length >= concurrency || heldSince !== undefined))
-    return undefined
-  const gap = taken.findIndex(({ permit }, i) => permit !== i)
-  return gap < 0 ? taken.length : gap
-}
-
-/**
  * Lets a job that could start join its group. Returns its metadata with a permit, or as blocked at the end of the
  * group's blocked queue.
  */
@@ -112,7 +97,7 @@ export const join = (tx: TxView, cells: JobCells, metadata: JobMetadata): JobMet
   tx.prefetch(keys, ranges)
   const range = tailRange(cells, key)
   const [last] = tx.range(range)
-  let permit = last === undefined ? findFreePermit(cells.groups.permitsOf(tx, key), concurrency) : undefined
+  let permit = last === undefined ? cells.groups.freePermit(tx, key, concurrency) : undefined
   // No job that waits with a permit is less urgent than the last blocked one, so most joins need not read the permits.
   if (byPriority && (last === undefined || rankOf(metadata.priority) < rankOf(cells.jobAt(last).metadata.priority)))
     permit ??= takeOverPermit(tx, cells, metadata)
@@ -149,7 +134,7 @@ const admitAll = (
   first: ReadonlyArray<StoredJob>,
   firstLimit: number
 ): void => {
-  const free = (limit: number) => findFreePermit(cells.groups.permitsOf(tx, key), limit)
+  const free = (limit: number) => cells.groups.freePermit(tx, key, limit)
   for (let [page, limit] = [first, firstLimit]; ;) {
     for (const job of page) {
       const permit = free(job.metadata.group!.concurrency)
@@ -173,7 +158,8 @@ const admitAll = (
  */
 export const admitBlockedJobs = (tx: TxView, cells: JobCells, group: Group): void => {
   const limit = initialPageSize(group)
-  admitAll(tx, cells, group.key, cells.listJobs(tx, "blocked", headRange(cells, group.key, limit)), limit)
+  const first = cells.listJobs(tx, "blocked", headRange(cells, group.key, limit))
+  keepingPermits(tx, () => admitAll(tx, cells, group.key, first, limit))
 }
 
 /**
@@ -194,5 +180,5 @@ export const leave = (tx: TxView, cells: JobCells, job: StoredJob, remove: (job:
   // permits need not be read then.
   const inherits = permit !== undefined && isHeld !== true && headOptions?.concurrency === group.concurrency
   if (inherits && !Gates.hasRate(tx, cells, headOptions)) admit(tx, cells, first[0]!, permit)
-  else admitAll(tx, cells, group.key, first, 1)
+  else keepingPermits(tx, () => admitAll(tx, cells, group.key, first, 1))
 }
