@@ -54,7 +54,7 @@ export interface Semaphore<out R = never> {
    *
    * - Errors: only the common reasons of `StoreError`, such as `Unavailable`, `Overloaded` and `Denied`.
    * - Conflicts: requests and releases of this semaphore.
-   * - Cost: reads all its requests.
+   * - Cost: reads the requests that are new to this process, or all of them if some wait.
    */
   readonly available: Effect.Effect<number, StoreError, R>
 }

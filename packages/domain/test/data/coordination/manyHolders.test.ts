@@ -57,6 +57,28 @@ describe.each([
       expect(yield* cellsAfter(450)).toBeLessThanOrEqual(few)
     }))
 
+  it("`available` reads only new holders, sees releases, and does not count a waiter", () =>
+    run(function* () {
+      const server = MemoryBackend.make()
+      let cells = 0
+      const read: Service["read"] = (request) =>
+        Effect.tap(server.read(request), ({ ranges }) => Effect.sync(() => (cells += ranges.flat().length)))
+      const [here, there] = [yield* open({ ...server, read }), yield* open(server)]
+      const { available, take } = semaphoreOf(200)
+      const releases = yield* there(holdAll(take(), 150))
+      expect(yield* here(available)).toBe(50)
+      yield* there(hold(take(10)))
+      cells = 0
+      expect(yield* here(available)).toBe(40)
+      // Only a read cache knows which requests have changed.
+      if (connect === FarStore.remote) expect(cells).toBeLessThan(10)
+      yield* releases[70]!
+      expect(yield* here(available)).toBe(41)
+      yield* Effect.forkScoped(there(hold(take(42))))
+      yield* Effect.sleep(100)
+      expect(yield* here(available)).toBe(41)
+    }))
+
   it("a take with a timeout gets a permit whose release its process has not seen, and then none", () =>
     run(function* () {
       const server = MemoryBackend.make()

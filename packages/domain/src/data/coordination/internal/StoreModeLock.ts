@@ -40,7 +40,7 @@ import {
 import type * as Lock from "../../locks/LockTree.ts"
 import { outsideLocks } from "../../../stm/run/eventually.ts"
 import { ownerOf } from "../../sessions/SessionEnd.ts"
-import { watchHolders } from "../../sessions/SessionWatch.ts"
+import { recoverAbandoned, watchHolders } from "../../sessions/SessionWatch.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -115,6 +115,17 @@ export class StoreModeLock<M extends string, Id> implements ModeLock<M, Id> {
           mode: request.mode as M
         }))
       )
+    )
+  }
+
+  /** Only for a semaphore. */
+  get heldPermits(): Effect.Effect<number, StoreError, Id> {
+    return outsideLocks(
+      Operation.make(this.store, `${this.queue.label}.status`, (tx) => {
+        const held = modeOps.heldPermits(tx, this.queue)
+        if (held > 0) recoverAbandoned(tx, this.store)
+        return held
+      })
     )
   }
 

@@ -215,6 +215,15 @@ const areAllGranted = (tx: TxView, queue: LockQueue, { groups }: Totals): boolea
   return fitsAll || readRequests(tx, queue).every(({ granted }) => granted)
 }
 
+/** Returns how many permits of a semaphore are held. Reads each request only if some wait. */
+export const heldPermits = (tx: TxView, queue: LockQueue): number => {
+  const totals = totalsBefore(tx, queue, prefixEnd(queue.prefix), frontOf(queue))
+  const holds = areAllGranted(tx, queue, totals)
+    ? holdsOf(totals.groups)
+    : tally(readRequests(tx, queue).filter(({ granted }) => granted))
+  return holds.weight("permit")
+}
+
 /**
  * As `request`, but writes nothing unless the request is granted. Otherwise returns `taken`, and passes the sessions of
  * the other requests to `onTaken`.

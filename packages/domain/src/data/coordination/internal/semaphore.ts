@@ -24,12 +24,7 @@ export const makeSemaphore = <Id>(
         ? lock.lock("permit", { ...options, weight })
         : lockErrors.alwaysFailing(invalidInput(invalidWeight))
     },
-    available: Effect.map(lock.status, (status) =>
-      // Processes with more permits may hold more than this one has.
-      Math.max(
-        0,
-        status.reduce((left, { state, weight }) => (state === "holds" ? left - weight : left), permits)
-      )
-    )
+    // Processes with more permits may hold more than this one has.
+    available: Effect.map(lock.heldPermits, (held) => Math.max(0, permits - held))
   }
 }
