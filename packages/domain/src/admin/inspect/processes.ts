@@ -6,6 +6,7 @@ import type * as Effect from "effect/Effect"
 import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as modeOps from "../../data/coordination/internal/modeOps.ts"
+import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, type Part, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
@@ -56,22 +57,35 @@ export const holdingsOf = (
     return tx.peek({ start, end: prefixEnd(start), limit }).flatMap(({ value }) => checkAction(value)?.action ?? [])
   })
 
+/** How many cleanup actions of each session `holders` reads at first, beside one for each key. */
+const extraActions = 32
+
 /**
- * Returns the sessions that hold the items or tuples in flight with these keys. Reads the cleanup actions of all
- * sessions.
+ * Returns the sessions that hold the items or tuples in flight with these keys. Only cleanup actions say that. The first
+ * items in flight usually have the first actions of their sessions. Otherwise this reads all actions.
  */
 export const holders = (
   keys: ReadonlyArray<Key>
 ): Effect.Effect<ReadonlyArray<{ readonly key: Key; readonly session: string }>, StoreError, Store> =>
   Operation.make(Store, "inspect.holders", (tx) => {
     const wanted = new Set(keys)
-    return tx.peek(Cells.rangeOf(Cells.prefixes.cleanup, undefined)).flatMap(({ key, value }) => {
-      // There may be 100,000 actions, so only those that name a wanted key are validated.
-      const held = Result.getOrUndefined(Result.try(() => (Cells.cleanupOf(value) as Cells.RequeueItem).inFlight))
-      if (held === undefined || !wanted.has(held) || checkAction(value) === undefined) return []
-      const session = Cells.trySidOf(key, Cells.prefixes.cleanup)
-      return session === undefined ? [] : [{ key: held, session }]
+    const holdersIn = (range: Range) =>
+      tx.peek(range).flatMap(({ key, value }) => {
+        // There may be 100,000 actions, so only those that name a wanted key are validated.
+        const held = Result.getOrUndefined(Result.try(() => (Cells.cleanupOf(value) as Cells.RequeueItem).inFlight))
+        if (held === undefined || !wanted.has(held) || checkAction(value) === undefined) return []
+        const session = Cells.trySidOf(key, Cells.prefixes.cleanup)
+        return session === undefined ? [] : [{ key: held, session }]
+      })
+    const firstActions = tx.peek(Cells.rangeOf(Cells.prefixes.exists, undefined)).flatMap(({ key }) => {
+      const session = Cells.trySidOf(key, Cells.prefixes.exists)
+      if (session === undefined) return []
+      const start = Cells.cleanupPrefix(session)
+      return [{ start, end: prefixEnd(start), limit: wanted.size + extraActions }]
     })
+    tx.prefetch([], firstActions)
+    const found = firstActions.flatMap(holdersIn)
+    return found.length < wanted.size ? holdersIn(Cells.rangeOf(Cells.prefixes.cleanup, undefined)) : found
   })
 
 export interface LockRequest {

@@ -16,7 +16,7 @@ import {
   type ExecutionEvent,
   ExecutionState
 } from "../../protocol/operators/AdminResponses.ts"
-import { readable } from "../collections.ts"
+import { readableNames } from "../collections.ts"
 import { defaultStore, inStore, NothingThere, onlyInNamedLocation, refuse, target } from "../common.ts"
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
@@ -26,7 +26,7 @@ const name = Argument.String("workflow").pipe(Argument.withDescription("The name
 
 const execution = Argument.String("execution").pipe(Argument.withDescription("Its id, or its idempotency key"))
 
-const readableWorkflows = Effect.map(readable, (entries) => Workflows.among(entries.map(({ name }) => name)))
+const readableWorkflows = Effect.map(readableNames, Workflows.among)
 
 const open = Effect.fnUntraced(function* (name: string) {
   const workflows = yield* readableWorkflows
