@@ -60,11 +60,11 @@ const typed: Rows = {
   },
   topic: {
     read: "messages next nextId subscriptions values deadLetters",
-    write: `publishAll subscribe done failed record lock seek unsubscribe unsubscribeStep trim retryDeadLetters
-      removeDeadLetters`,
+    write: `publishAll subscribe done failed record lock seek unsubscribe unsubscribeStep trim trimFirst
+      retryDeadLetters removeDeadLetters`,
     nothing: "release"
   },
-  bytes: { read: "size read changes", write: "write append resize" },
+  bytes: { read: "size read changes", write: "write append resize cutOff" },
   doc: { read: "get changes", write: "set getAndSet replace" },
   space: {
     read: "read notify readIfPresent readAll count interests deadLetters",

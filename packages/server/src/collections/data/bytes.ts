@@ -5,12 +5,19 @@ import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { DBytes } from "@weft/domain/DBytes"
 import { requireKnownOptions } from "@weft/domain/internal/client"
+import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf, omittable } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { atOnceOrInSteps, stepLimit } from "../writes/largeRemovals.ts"
 
-const bytesTable = (h: DBytes<any>) => {
+/** The internal method of a real `DBytes` that the server needs. */
+interface LocalBytes extends DBytes<any> {
+  readonly cutOff: (size: number, limit: number) => Effect.Effect<number, StoreError, any>
+}
+
+const bytesTable = (h: LocalBytes) => {
   const bytes = Schema.Uint8ArrayFromBase64
   const bound = omittable(Schema.Int)
   return {
@@ -19,6 +26,7 @@ const bytesTable = (h: DBytes<any>) => {
     write: rpc("write", { offset: Schema.Int, bytes }, Schema.Void, (p) => h.write(p.offset, p.bytes)),
     append: rpc("write", { bytes }, Schema.Void, (p) => h.append(p.bytes)),
     resize: rpc("write", { size: Schema.Int }, Schema.Void, (p) => h.resize(p.size)),
+    cutOff: rpc("write", { size: Schema.Int, limit: stepLimit }, Schema.Int, (p) => h.cutOff(p.size, p.limit)),
     changes: changesFeed(changeOf(Schema.Int, bytes), (p) => h.changes(p))
   }
 }
@@ -32,7 +40,10 @@ const bytesHandle = ({ listen, name, send }: Stub<BytesTable>): DBytes<Remote> =
     Effect.andThen(requireKnownOptions("`read`", part, { from: true, until: true }), send("read", part)),
   write: (offset, bytes) => send("write", { offset, bytes }),
   append: (bytes) => send("append", { bytes }),
-  resize: (size) => send("resize", { size }),
+  resize: (size) => {
+    const whole = send("resize", { size })
+    return atOnceOrInSteps(whole, (limit) => send("cutOff", { size, limit }), whole)
+  },
   changes: (options = {}) => withoutStart(listen("changes", options))
 })
 

@@ -234,7 +234,7 @@ const queueHandle = <A>(stub: Stub<QueueTable<A>>, schema: Wire<A>): DPriorityQu
     size: send("size", {}),
     isEmpty: send("isEmpty", {}),
     isFull: send("isFull", {}),
-    clear: revoking(stub, clearOf(send)),
+    clear: revoking(stub, clearOf(send, send("clear", {}))),
     stream: Stream.suspend(() => Stream.fromEffectRepeat(takeOne(stepsOfStream()))),
     ...leasedTakesOf(stub, schema),
     retryDelayed: retryDelayedMethod(send),

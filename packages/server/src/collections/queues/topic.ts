@@ -17,6 +17,7 @@ import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { sendItems } from "../writes/largeCalls.ts"
+import { atOnceOrInSteps, stepLimit } from "../writes/largeRemovals.ts"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
 import { Description } from "@weft/domain/internal"
@@ -46,6 +47,8 @@ import { anyLock, type Queue } from "../locks/RemoteHold.ts"
 import { releaseCall } from "../locks/sessionTable.ts"
 
 const Last = Schema.Struct({ last: Schema.Int })
+const End = Schema.Union([StampWire, Last])
+const Trimmed = Schema.Struct({ found: Schema.Int, to: End })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
 const letterLimit = Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: 1_024 }))
@@ -77,6 +80,7 @@ interface LocalTopic<A> extends DTopic<A, any> {
     readonly nextId: (known?: string) => Effect.Effect<string, StoreError, any>
     readonly countHandler: (exit: Exit.Exit<void, string>, millis: number) => Effect.Effect<void, StoreError, any>
   }
+  readonly trimFirst: (to: typeof End.Type, limit: number) => Call<typeof Trimmed.Type>
   readonly messagesFrom: (
     from: Start | undefined
   ) => Effect.Effect<
@@ -192,7 +196,8 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     ),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
     values: rpc("read", { limit: Schema.Int }, Schema.Array(value), (p) => h.values(p)),
-    trim: rpc("write", { to: Schema.Union([StampWire, Last]) }, Schema.Void, (p) => h.trim(p.to))
+    trim: rpc("write", { to: End }, Schema.Void, (p) => h.trim(p.to)),
+    trimFirst: rpc("write", { to: End, limit: stepLimit }, Trimmed, (p) => h.trimFirst(p.to, p.limit))
   }
 }
 
@@ -324,7 +329,16 @@ const topicHandle = <A>(stub: Stub<TopicTable<A>>): RemoteTopic<A> => {
       ),
     subscriptions: send("subscriptions", {}),
     values: (page) => Effect.andThen(requireKnownOptions("`values`", page, { limit: true }), send("values", page)),
-    trim: (to) => send("trim", { to })
+    trim: (given) =>
+      Effect.suspend(() => {
+        let to = given
+        return atOnceOrInSteps(send("trim", { to }), (limit) =>
+          Effect.map(send("trimFirst", { to, limit }), (step) => {
+            to = step.to
+            return step.found
+          })
+        )
+      })
   }
 }
 

@@ -21,7 +21,7 @@ import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
 import { inSmallSteps } from "../../../stm/store/StepLimit.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import { acknowledgedCell } from "../../../stm/reads/guesses.ts"
-import { Collection, type CollectionOptions, presenceMarker } from "../base/Collection.ts"
+import { Collection, type CollectionOptions, deleteSpan, presenceMarker } from "../base/Collection.ts"
 import { evictCounters, periodsOf } from "./evictCounters.ts"
 
 /** The lifetime of a counter that expires. */
@@ -99,8 +99,19 @@ export class CounterCells<P extends Period = Period> {
   }
 
   remove(tx: TxView, counter: Counter<P>): void {
-    const period = this.periodOf(tx, counter)
+    this.removePeriod(tx, counter)
     tx.delete(counter.count)
+  }
+
+  /** Removes the counters whose counts are a whole range, which the transaction has read. */
+  removeSpan(tx: TxView, counts: ReadonlyArray<Item>): void {
+    this.base.beforeRemovals!(tx, counts)
+    for (const { key } of counts) this.removePeriod(tx, this.counterAt(key))
+    deleteSpan(tx, counts)
+  }
+
+  private removePeriod(tx: TxView, counter: Counter<P>): void {
+    const period = this.periodOf(tx, counter)
     if (period === undefined) return
     tx.delete(counter.period)
     tx.delete(this.expiryKey(counter, period))

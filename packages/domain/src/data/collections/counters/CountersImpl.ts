@@ -194,7 +194,7 @@ export class CountersImpl<K> implements ByKey<K, any> {
     return Items.clearInSteps(this.#base, {
       size: (tx) => tx.peek({ ...counts, limit: Items.maxClearedItems + 1 }).length,
       ranges: [counts],
-      remove: (tx, { key }) => this.#cells.remove(tx, this.#cells.counterAt(key)),
+      remove: (tx, found) => this.#cells.removeSpan(tx, found),
       clearAll: (tx) => {
         for (const start of [items, index, this.#cells.periods]) tx.deleteRange(start, prefixEnd(start))
       }
