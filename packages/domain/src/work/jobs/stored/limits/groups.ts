@@ -159,7 +159,10 @@ const admitAll = (
 export const admitBlockedJobs = (tx: TxView, cells: JobCells, group: Group): void => {
   const limit = initialPageSize(group)
   const first = cells.listJobs(tx, "blocked", headRange(cells, group.key, limit))
-  keepingPermits(tx, () => admitAll(tx, cells, group.key, first, limit))
+  const admitFirst = () => admitAll(tx, cells, group.key, first, limit)
+  // A rate limit reads all permits for each job anyway.
+  if (Gates.hasRate(tx, cells, group)) admitFirst()
+  else keepingPermits(tx, admitFirst)
 }
 
 /**
