@@ -11,7 +11,6 @@ import type { Stamp } from "@weft/domain/Key"
 import type { DTopic, From as Start, Message, Subscription } from "@weft/domain/DTopic"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
-import { inSteps } from "../../client/calls/HeldWrites.ts"
 import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
@@ -30,7 +29,6 @@ import {
   maxErrorCharacters,
   messageAnnotations,
   messageOf,
-  removeByIndex,
   requireKnownOptions,
   runItemWorker,
   shorten,
@@ -39,7 +37,7 @@ import {
   type TreeDescription
 } from "@weft/domain/internal/client"
 import { beginWait } from "../../client/outageRetries.ts"
-import { isOutage, isTooLarge } from "@weft/domain/internal/errors"
+import { isOutage } from "@weft/domain/internal/errors"
 import { deadLetterMethods, deadLetterTable, undeliveredList } from "../leases/deadLetters.ts"
 import { connectionStateOf } from "../leases/remoteHandlers.ts"
 import { Grant, requestFields, requesting } from "../locks/fields.ts"
@@ -254,11 +252,8 @@ const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, rem
 }
 
 /** One call is one transaction, which may not fit all letters. */
-const removeOf = <A>({ send }: Stub<TopicTable<A>>, name: string) => {
-  const step = (limit: number) =>
-    Effect.map(send("unsubscribeStep", { name, limit }), (found) => [found, found] as const)
-  return inSteps(Effect.catchIf(send("unsubscribe", { name }), isTooLarge, () => Effect.asVoid(removeByIndex(step))))
-}
+const removeOf = <A>({ send }: Stub<TopicTable<A>>, name: string) =>
+  atOnceOrInSteps(send("unsubscribe", { name }), (limit) => send("unsubscribeStep", { name, limit }))
 
 const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, name: string): RemoteSubscription<A> => {
   const { connection, name: topic, send, store } = stub
