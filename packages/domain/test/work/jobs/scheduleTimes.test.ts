@@ -126,8 +126,8 @@ describe("catchUp", () => {
 
   it("takes an earlier start", async () => {
     const set = (start?: string) => bills.repeat("a", hourly, null, { catchUp: "1 day", start })
-    const { result } = await play(Effect.all([set("2100-01-01"), set(), work(1.5 * hour)]))
-    expect(result[2]).toHaveLength(1)
+    const { result } = await play(Effect.all([set("2100-01-01"), set(), bills.schedules()]))
+    expect(result[2][0]!.nextMillis).toBeLessThan(Date.parse("2100-01-01"))
   })
 
   /** Leaves a schedule with a job for hour 0 and a backlog up to hour 4, calls `change`, and starts a worker. */
