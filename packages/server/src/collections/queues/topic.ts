@@ -49,7 +49,6 @@ const End = Schema.Union([StampWire, Last])
 const Trimmed = Schema.Struct({ found: Schema.Int, to: End })
 const From = Schema.Union([Schema.Literal("start"), StampWire, Last])
 
-const letterLimit = Schema.Int.check(Schema.isBetween({ minimum: 1, maximum: 1_024 }))
 const deliveries = Schema.Natural.check(Schema.isGreaterThan(0))
 const DeliveredWire = Schema.Struct({
   deliveries: Schema.Int,
@@ -189,7 +188,7 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
     ...deadLetterTable((p) => h.subscription(p.name), undeliveredList(value), name),
     seek: rpc("write", { ...name, to: From }, Schema.Void, (p) => h.subscription(p.name).seek(p.to)),
     unsubscribe: rpc("write", name, Schema.Void, (p) => h.subscription(p.name).remove),
-    unsubscribeStep: rpc("write", { ...name, limit: letterLimit }, Schema.Int, (p) =>
+    unsubscribeStep: rpc("write", { ...name, limit: stepLimit }, Schema.Int, (p) =>
       h.subscription(p.name).removeStep(p.limit)
     ),
     subscriptions: rpc("read", {}, Schema.Array(Schema.String), () => h.subscriptions),
