@@ -17,6 +17,7 @@ import type { Write } from "../../../src/core/commits/Commit.ts"
 import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import { maxBuildItems } from "../../../src/data/collections/map/builds/indexEntries.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
+import { firstLength } from "../../../src/stm/store/PageLength.ts"
 import * as FarStore from "../../support/FarStore.ts"
 import * as Prng from "../../../testing/Prng.ts"
 import { isFullScale } from "../../../testing/scale.ts"
@@ -97,11 +98,11 @@ it("one process builds, and another one resumes the build where the first has di
       )
       yield* until(() => builder.seen.has(3_000), eachMillisecond)
       builder.isStopped = true
-      expect(yield* other.run(DMap.storedIndexes(plain))).toMatchObject([{ state: "building", indexed: 2_000 }])
+      expect(yield* other.run(DMap.storedIndexes(plain))).toMatchObject([{ state: "building", indexed: 2_048 }])
       yield* Effect.sleep(500)
-      expect(other.seen.size).toBe(maxBuildItems)
+      expect(other.seen.size).toBe(firstLength + maxBuildItems)
       expect(yield* timeToServe(other, 30)).toBeLessThan(1_000)
-      expect([other.seen.has(1_999), other.seen.has(2_000)]).toEqual([false, true])
+      expect([other.seen.has(2_047), other.seen.has(2_048)]).toEqual([false, true])
       expect(yield* other.run(other.first.by.same.count())).toBe(count + 1)
     })
   ))
@@ -163,7 +164,7 @@ it("a short-lived process advances a build although a dead builder holds its lea
       builder.isStopped = true
       const { first, run } = yield* startProcess(server)
       yield* run(first.get(1))
-      expect(yield* run(DMap.storedIndexes(first))).toMatchObject([{ indexed: 2 * maxBuildItems }])
+      expect(yield* run(DMap.storedIndexes(first))).toMatchObject([{ indexed: 2 * (firstLength + maxBuildItems) }])
     })
   ))
 

@@ -15,13 +15,13 @@ type Step = Effect.Effect<unknown, unknown, any>
 const run = (test: () => Effect.fn.Return<void, unknown, any>) =>
   new Sim().run(Effect.scoped(Effect.gen(test)) as Effect.Effect<void, unknown>)
 
-/** Returns when a fiber of its own holds the lock. The result releases it. */
+/** Returns when a fiber of its own holds the lock. */
 const hold = Effect.fnUntraced(function* (lock: Lock.AnyLock<any>) {
   const [granted, end] = [yield* Deferred.make<void, unknown>(), yield* Latch.make()]
   const work = Effect.andThen(Deferred.succeed(granted, undefined), end.await)
   const fiber = yield* Effect.forkScoped(Deferred.into(lock.withLock(work), granted))
   yield* Deferred.await(granted)
-  return Effect.andThen(Effect.andThen(end.open, Fiber.await(fiber)), Effect.sleep(20))
+  return { release: Effect.andThen(Effect.andThen(end.open, Fiber.await(fiber)), Effect.sleep(20)) }
 })
 const holdAll = (lock: Lock.AnyLock<any>, n: number) => Effect.replicateEffect(hold(lock), n, { concurrency: 20 })
 const semaphoreOf = (permits: number) => Coordination.semaphore("s", { permits })
@@ -65,14 +65,14 @@ describe.each([
         Effect.tap(server.read(request), ({ ranges }) => Effect.sync(() => (cells += ranges.flat().length)))
       const [here, there] = [yield* open({ ...server, read }), yield* open(server)]
       const { available, take } = semaphoreOf(200)
-      const releases = yield* there(holdAll(take(), 150))
+      const holds = yield* there(holdAll(take(), 150))
       expect(yield* here(available)).toBe(50)
       yield* there(hold(take(10)))
       cells = 0
       expect(yield* here(available)).toBe(40)
       // Only a read cache knows which requests have changed.
       if (connect === FarStore.remote) expect(cells).toBeLessThan(10)
-      yield* releases[70]!
+      yield* holds[70]!.release
       expect(yield* here(available)).toBe(41)
       yield* Effect.forkScoped(there(hold(take(42))))
       yield* Effect.sleep(100)
@@ -84,9 +84,9 @@ describe.each([
       const server = MemoryBackend.make()
       const [here, there] = [yield* open(server), yield* open(server)]
       const semaphore = semaphoreOf(100)
-      const releases = yield* there(holdAll(semaphore.take(), 99))
+      const holds = yield* there(holdAll(semaphore.take(), 99))
       yield* here(hold(semaphore.take()))
-      yield* releases[50]!
+      yield* holds[50]!.release
       yield* here(hold(semaphore.take(1, { timeout: 0 })))
       const error: any = yield* here(Effect.flip(hold(semaphore.take(1, { timeout: 0 }))))
       expect(error.reason._tag).toBe("LockTimeout")
@@ -96,13 +96,13 @@ describe.each([
     run(function* () {
       const server = MemoryBackend.make()
       const [here, there] = [yield* open(server), yield* open(server)]
-      const releases = yield* here(holdAll(semaphoreOf(200).take(), 100))
+      const holds = yield* here(holdAll(semaphoreOf(200).take(), 100))
       expect(yield* here(isFree(semaphoreOf(200).take()))).toBe(true)
       const earlier = yield* Effect.forkChild(there(hold(semaphoreOf(100).take())))
       const later = yield* Effect.delay(Effect.forkChild(here(hold(semaphoreOf(200).take()))), 20)
       expect(yield* Effect.delay(there(isFree(semaphoreOf(200).take())), 100)).toBe(false)
       expect([earlier.pollUnsafe(), later.pollUnsafe()]).toEqual([undefined, undefined])
-      yield* releases[70]!
+      yield* holds[70]!.release
       yield* Fiber.joinAll([earlier, later])
       expect(yield* there(isFree(semaphoreOf(200).take()))).toBe(true)
     }))
@@ -118,7 +118,7 @@ describe.each([
       const length = Effect.map(allCells, ({ ranges }) => ranges[0]!.length)
       // Opens the session now, so that the later request takes no time.
       yield* watching.run(Lock.write("other").withLock(Effect.void))
-      const release = yield* there(hold(lock))
+      const { release } = yield* there(hold(lock))
       const order: Array<string> = []
       const full = yield* Latch.make()
       const many = Effect.gen(function* () {
@@ -159,12 +159,12 @@ describe.each([
       const changes: Service["changes"] = (request) =>
         failures-- > 0 ? Stream.fail(unavailable("cut")) : server.changes(request)
       const here = yield* open({ ...server, changes })
-      const releases = yield* here(holdAll(semaphoreOf(100).take(), 100))
+      const holds = yield* here(holdAll(semaphoreOf(100).take(), 100))
       failures = 1
       const waiter = yield* Effect.forkChild(here(hold(semaphoreOf(100).take())))
       yield* Effect.sleep(1000)
       expect([waiter.pollUnsafe(), failures < 1]).toEqual([undefined, true])
-      yield* releases[50]!
+      yield* holds[50]!.release
       yield* Fiber.join(waiter)
     }))
 
@@ -172,11 +172,11 @@ describe.each([
     run(function* () {
       const server = MemoryBackend.make()
       const [here, there] = [yield* open(server), yield* open(server)]
-      const leave = yield* there(hold(room.lock("teacher")))
-      const releases = yield* here(holdAll(room.lock("pupil"), 59))
+      const { release: leave } = yield* there(hold(room.lock("teacher")))
+      const holds = yield* here(holdAll(room.lock("pupil"), 59))
       yield* there(hold(room.lock("pupil")))
       expect(yield* here(isFree(room.lock("pupil")))).toBe(false)
-      yield* releases[30]!
+      yield* holds[30]!.release
       expect(yield* here(isFree(room.lock("pupil")))).toBe(true)
       yield* leave
       expect(yield* here(isFree(room.lock("pupil")))).toBe(false)

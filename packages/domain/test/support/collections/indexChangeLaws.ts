@@ -257,10 +257,10 @@ export const indexChangeLaws: ReadonlyArray<Law> = [
         cursors.push(cursor)
         return Effect.fail([compared, size])
       }
-      assert.deepEqual(yield* Effect.flip(Migrations.check([after()], { onIndexProgress: stop })), [500, 560])
+      assert.deepEqual(yield* Effect.flip(Migrations.check([after()], { onIndexProgress: stop })), [516, 560])
       assert.deepEqual(
         yield* Effect.flip(Migrations.check([before()], { onIndexProgress: stop, resumeAt: [...cursors] })),
-        [60, 560]
+        [44, 560]
       )
       const [found] = yield* Migrations.check([after()], { resumeAt: cursors.slice(0, 1) })
       assert.match(`${found?.severity} ${found?.message}`, /^error .*different keys for entry 530/)

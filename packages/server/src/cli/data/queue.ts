@@ -6,6 +6,7 @@ import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
 import type { StreamsValues } from "@weft/domain/internal"
+import type { Store } from "@weft/domain/Store"
 import { revealIf } from "../../admin/secrets.ts"
 import { workOfQueue } from "../../admin/work.ts"
 import { fromText, name, open, writable } from "../collections.ts"
@@ -63,7 +64,7 @@ const list = Command.make(
     const { limit } = which
     if (wantsUndelivered(which)) return yield* printPage(json, yield* undeliveredRows(workOfQueue(entry), which), limit)
     // The cast is right: the catalog makes local handles.
-    const values = (entry.handle as unknown as StreamsValues<number>).streamValues(limit)
+    const values = (entry.handle as unknown as StreamsValues<number, Store>).streamValues(limit)
     yield* printStream(
       json,
       Stream.map(values, (value) => ({ value: entry.toJson(value) })),

@@ -117,7 +117,7 @@ const rowsByIndex = Effect.fnUntraced(function* ({ handle, toJson }: EntryOf<"DL
   const from = reverse ? Math.max(low, high - given.limit) : low
   const until = Math.min(high, from + given.limit)
   // The cast is right: the catalog makes local handles.
-  const values = (handle as unknown as StreamsValues<object>).streamValues({ from, until, reverse })
+  const values = (handle as unknown as StreamsValues<object, Store>).streamValues({ from, until, reverse })
   return Stream.map(values, (each, i): Row => ({ index: reverse ? until - 1 - i : from + i, value: toJson(each) }))
 })
 

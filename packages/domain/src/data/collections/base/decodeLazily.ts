@@ -7,8 +7,8 @@ import type { Item } from "../../../stm/kernel/TxView.ts"
 import type { Collection } from "./Collection.ts"
 
 /** A local list or queue. `streamValues` is like `values`, but decodes each item only when it is pulled. */
-export interface StreamsValues<Options> {
-  streamValues(options: Options): Stream.Stream<unknown, StoreError, any>
+export interface StreamsValues<Options, R = any> {
+  streamValues(options: Options): Stream.Stream<unknown, StoreError, R>
 }
 
 export const decodeLazily = <A>(
