@@ -10,6 +10,7 @@ import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { maxNameLength } from "@weft/domain/core/sessions/SessionCells"
 import { Value } from "@weft/domain/core/values/Value"
 import { withExpiry, withoutMetadata } from "@weft/domain/core/values/ValueMetadata"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import type { StoreError } from "@weft/domain/StoreError"
 import { withLongLease } from "@weft/domain/test/timeouts"
 import { until } from "@weft/domain/test/until"
@@ -32,6 +33,8 @@ const api = {
 }
 const remote = Collections.remote(api)
 const taskOf = (path: string) => [path, Redacted.make("hunter2")] as const
+
+const smallCommits = MemoryBackend.layer({ limits: { requestBytes: 20_000 } })
 
 const token = Redacted.make("root")
 const users = { reader: Redacted.make("reader"), stranger: Redacted.make("stranger") }
@@ -303,4 +306,18 @@ it("a read-only dashboard changes no dead letter of a space", () =>
       const [space] = yield* admin["Admin.collections"]({ names: ["tuples"] })
       expect(space!.sections.find(({ name }) => name === "dead")!.actions).toEqual([])
     }).pipe(Effect.scoped, Effect.provide(served({ readOnly: true })))
+  ))
+
+it("`retry` continues if its letters don't fit into one commit", () =>
+  run(
+    Effect.gen(function* () {
+      const large = DQueue.make("large", { value: Schema.String, maxDeliveries: 1 })
+      const { port } = yield* serveApi({}, yield* Backend, { token })
+      yield* Effect.replicateEffect(large.offer("x".repeat(4_000)), 7)
+      yield* Effect.replicateEffect(Effect.exit(large.process(() => Effect.fail("no"))), 7)
+      const weft = runWeft({ WEFT_STORE: `weft://root@127.0.0.1:${port}` })
+      const retried = (...args: Array<string>) =>
+        Effect.promise(async () => (await weft("queue", "retry", "large", "--json", ...args)).printed)
+      expect([yield* retried("--limit", "3"), yield* retried()]).toEqual(['{"retried":3}', '{"retried":4}'])
+    }).pipe(Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), smallCommits)))
   ))

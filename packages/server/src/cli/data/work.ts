@@ -130,9 +130,13 @@ export const deadCommands = (
         const limit = Option.getOrElse(given, () => defaultDeadLimit)
         const write = Effect.gen(function* () {
           const work = yield* open(name, subscription)
-          const hasMore =
-            Option.isNone(given) && (yield* searchDead(work, isSelected(work, filter), limit + 1)).length > limit
-          return { hasMore, count: yield* work.handle[method](yield* selectDead(work, limit, filter)) }
+          const found = Option.isNone(given) ? yield* searchDead(work, isSelected(work, filter), limit + 1) : undefined
+          const which = yield* selectDead(work, Math.min(limit, found?.length || limit), filter)
+          let count = yield* work.handle[method](which)
+          // One commit retries only as many large letters as fit.
+          for (let step = count; typeof which === "number" && count < which && step > 0; count += step)
+            step = yield* work.handle[method](which - count)
+          return { hasMore: (found?.length ?? 0) > limit, count }
         })
         const { count, hasMore } = yield* onStore(options, write)
         yield* printRows(json, [{ [result]: count }])
