@@ -229,7 +229,7 @@ it("a wait outlasts the client's timeout, even if it begins while no server is u
     expect(yield* Fiber.join(waiting)).toEqual({ cents: 5n, decision: "yes" })
   }))
 
-it("a payload or a signal that is too deep to store is invalid input", () => {
+it("a payload or a signal that is too deep to store fails with a typed error", () => {
   const Any = Workflow.make("Any", { payload: { value: Schema.Unknown }, idempotencyKey: () => "" })
   const api = {
     any: ServerWorkflow.make(Any, { signals: { any: DurableDeferred.make("any", { success: Schema.Unknown }) } })
@@ -238,7 +238,7 @@ it("a payload or a signal that is too deep to store is invalid input", () => {
   const deep = JSON.parse("[".repeat(300) + "]".repeat(300))
   return withServer(api, function* ({ page }) {
     const { use } = yield* page("ada")
-    expect(yield* endOf(use(any.start({ value: deep })))).toBe("InvalidInput")
+    expect(yield* endOf(use(any.start({ value: deep })))).toBe("LimitExceeded")
     const id = yield* use(any.start({ value: [] }))
     expect(yield* endOf(use(any.signal(id, "any", deep)))).toBe("InvalidInput")
   })

@@ -12,8 +12,9 @@ import { passedChecks } from "../../src/core/SystemKeys.ts"
 import { DMap, Migrations, Store, Tenants, Tx } from "../../src/index.ts"
 import { Sim } from "../../testing/Sim.ts"
 
-/** More than the 16 entries at each end of a map that a process samples whenever it opens an index. */
-const size = 20
+/** Whenever a process opens an index, it samples this many entries at each end of a map. A scan begins with as many. */
+const sampled = 16
+const size = 40
 const key = Schema.Int
 const Order = Schema.Struct({ text: Schema.String })
 const plain = (name = "orders") => DMap.make(name, { key, value: Order })
@@ -41,7 +42,7 @@ class World {
     sync: undefined,
     read: (request) =>
       Effect.map(Effect.delay(this.server.read(request), 1), (reply) => {
-        this.hasReadAll ||= reply.ranges.some(({ length }) => length >= size)
+        this.hasReadAll ||= reply.ranges.some(({ length }) => length > sampled)
         return reply
       })
   }))
@@ -87,7 +88,7 @@ const changes: Record<string, readonly [Check, Check]> = {
   "a migration": [layerCheck([migrated(({ text }) => text)]), layerCheck([migrated(({ text }) => text.trim())])],
   "the indexes": [layerCheck([plain()]), layerCheck([indexed(byText)])],
   "the code of an index": [layerCheck([indexed(byText)]), layerCheck([indexed(({ text }) => [text.trim()])])],
-  maxIndexEntries: [layerCheck([plain()], { maxIndexEntries: 1 }), layerCheck([plain()])]
+  maxIndexEntries: [layerCheck([plain()], { maxIndexEntries: sampled + 1 }), layerCheck([plain()])]
 }
 
 for (const [name, [before, after]] of Object.entries(changes)) {
