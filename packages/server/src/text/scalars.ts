@@ -124,9 +124,10 @@ const durationAsText = spelled("a duration", (text, reading) =>
       )
 )
 
+/** A spreadsheet saves these in the language of its user. */
 const booleans = new Map([
-  ...["true", "t", "yes", "y", "on", "1"].map((word) => [word, true] as const),
-  ...["false", "f", "no", "n", "off", "0"].map((word) => [word, false] as const)
+  ..."true t yes y on 1 wahr vrai verdadero verdadeiro vero waar".split(" ").map((word) => [word, true] as const),
+  ..."false f no n off 0 falsch faux falso onwaar".split(" ").map((word) => [word, false] as const)
 ])
 
 const boolean = scalar(

@@ -211,6 +211,8 @@ it.each<[string, Any, string, unknown]>([
   ["literal", S.Literals(["a", "A", "ab", "AB"]), "Ab", refused("Expected")],
   ["literal", S.Literals([1, 2.5]), "2,5", 2.5],
   ["literal", S.Literal(true), "yes", true],
+  ["literal", S.Literal(true), "WAHR", true],
+  ["literal", S.Literal(false), "FALSCH", false],
   ["literal", S.Literal(5n), "5", 5n],
   ["enum", S.Enum({ Low: 0, High: 1 }), "0", 0],
   ["number", S.Number, "-Infinity", -Infinity],
