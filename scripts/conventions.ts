@@ -33,7 +33,7 @@ const ownState =
   "fieldNumbers lastFieldNumber " +
   "contentsByValue maskPrefixes noKeys noCells noEntries noStamps scripts lastSent quietUntilMillis atExit " +
   "rotations outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients lastKeyBuffer " +
-  "splitCache indexCache keptFieldsCache decodedByAttempt nextNumber lastDenied"
+  "splitCache indexCache keptFieldsCache decodedByAttempt nextNumber lastDenied permitSummaries"
 
 const noneOf = (names: string): string => `(?!(${names.replaceAll(" ", "|")})\\b)`
 

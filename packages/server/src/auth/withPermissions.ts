@@ -293,7 +293,7 @@ const deniedWrite = (user: string, key: Key, isReadable: boolean): string => {
     ) ?? []
   return map === undefined || !isReadable
     ? denied(user, key, isReadable ? "write permission" : undefined).message
-    : `User ${JSON.stringify(user)} has no permission to write to ${map} or its indexes. Nothing was read or written. If you only meant to read, an index is not up to date: let a process that declares it, and may write to ${map}, read it once`
+    : `User ${JSON.stringify(user)} may not write to ${map} or its indexes. Nothing was read or written. If you only meant to read, an index is not up to date: let a process that declares it, and may write to ${map}, read it once`
 }
 
 const { barriers, elections, latches, locks, modeLocks, sessions } = SystemKeys.shared

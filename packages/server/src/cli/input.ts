@@ -67,7 +67,10 @@ const decode = (name: string, bytes: Stream.Stream<Uint8Array, InputError>): Str
     const next = (chunk?: Uint8Array) =>
       Effect.try({
         try: () => decoder.decode(chunk, { stream: chunk !== undefined }),
-        catch: () => new InputError({ message: `${name} is not UTF-8. Save it as UTF-8, or convert it with iconv` })
+        catch: () =>
+          new InputError({
+            message: `${name} is not UTF-8. Save it as UTF-8 (in Excel, "CSV UTF-8"), or convert it, as with iconv -f WINDOWS-1252 -t UTF-8`
+          })
       })
     return Stream.concat(
       Stream.mapEffect(bytes, (chunk) => next(chunk)),

@@ -136,9 +136,7 @@ it.each(["position", "last"])("trims a topic by `%s`, before a message that is p
   asClient(
     Effect.gen(function* () {
       yield* Effect.forEach(Array.chunksOf(all, 100), topic.publishAll)
-      const [{ position }] = (yield* Stream.runCollect(
-        Stream.take(api.topic.messages({ from: { last: 3 } }), 1)
-      )) as any
+      const { position } = (yield* Stream.runCollect(Stream.take(api.topic.messages({ from: { last: 3 } }), 1)))[0]!
       yield* Effect.all([topic.trim(by === "last" ? { last: 2 } : position), topic.publish(0)], { concurrency: 2 })
       expect(yield* topic.values({ limit: 9 })).toEqual([1_199, 1_200, 0])
     }),

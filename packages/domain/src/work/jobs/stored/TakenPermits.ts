@@ -40,17 +40,17 @@ export class TakenPermits {
   }
 }
 
-const kept = new WeakMap<object, Map<Key, TakenPermits>>()
+const permitSummaries = new WeakMap<object, Map<Key, TakenPermits>>()
 
 /** Returns the summaries of a transaction, by the prefix of each group's permits. Only within `keepingPermits`. */
-export const keptPermits = (tx: object): Map<Key, TakenPermits> | undefined => kept.get(tx)
+export const keptPermits = (tx: object): Map<Key, TakenPermits> | undefined => permitSummaries.get(tx)
 
 /** Keeps the summaries while `run` runs. A fetch ends that run, so they never outlast the reads that they came from. */
 export const keepingPermits = <A>(tx: TxView, run: () => A): A => {
-  kept.set(tx, new Map())
+  permitSummaries.set(tx, new Map())
   try {
     return run()
   } finally {
-    kept.delete(tx)
+    permitSummaries.delete(tx)
   }
 }
