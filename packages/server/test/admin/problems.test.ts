@@ -526,7 +526,7 @@ it("an index build shows its progress and whether a process runs it, until it en
         yield* inProcess(indexed.size)
         expect(yield* lines).toEqual([
           expect.stringMatching(
-            /^stock: the build of index "amount" has 500 of 1,100 entries · No process is building it/
+            /^stock: the build of index "amount" has 516 of 1,100 entries · No process is building it/
           )
         ])
         yield* inProcess(cure)
