@@ -142,13 +142,16 @@ export const recordsOf = <E>(
       return withoutPadding(ending === "\n" ? text : text.replaceAll(ending, "\n"), dialect)
     }
     let rest: Block = { line: header.line, text: "" }
-    // An unfinished record is parsed again from its start, so that waits until it has grown.
+    // An unfinished record is parsed again from its start, so that waits until it has grown, or its quote can close.
     let dueLength = 0
+    let needsQuote = false
     const read = (more: string, isLast: boolean): Stream.Stream<ReadonlyArray<CsvRecord>, Unreadable> => {
       rest = { line: rest.line, text: rest.text + more }
-      if (!isLast && rest.text.length < dueLength) return Stream.empty
+      needsQuote &&= !more.includes('"')
+      if (!isLast && rest.text.length < (needsQuote ? maxRowLength(limits) : dueLength)) return Stream.empty
       const { fault, records, rest: left } = parse(rest, dialect)
       const { line, text } = (rest = left)
+      needsQuote = fault?.isOpen === true
       dueLength = text.length + Math.min(text.length, 2 * stepLength)
       const fail = (error: Unreadable) => Stream.concat(Stream.succeed(records), Stream.fail(error))
       if (fault !== undefined && (isLast || !fault.isOpen))
