@@ -1,6 +1,6 @@
 /** Whole jobs of n calls beside about n holders, waiters or tuples, and the places where they run. */
-import { Array, Deferred, Effect, Fiber, Latch, Option, Schema } from "effect"
-import { Coordination, Lock, Store, Tx } from "@weft/domain"
+import { Array, Deferred, Effect, Fiber, Latch, Schema } from "effect"
+import { Coordination, Lock, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { Collections } from "@weft/server"
 import { LocalTupleSpace, StoreTupleSpace, TupleSpace } from "@weft/tuplespace"
@@ -96,7 +96,6 @@ const coordinationJobs: Record<string, Job> = {
 }
 
 const even = ["task", TupleSpace.where("isEven")] as const
-const isEvenSchema = Schema.Int.check(Schema.makeFilter(counted((n: number) => n % 2 === 0)))
 
 /** Adds 5n odd tuples, and n even ones among or behind them. */
 const fill = ({ space }: Handles, n: number, order: "mixed" | "behind" | "ahead"): Step => {
@@ -126,11 +125,10 @@ const afterFill =
   (h, n) =>
     Effect.andThen(fill(h, n, order), job(h, n))
 
-const untilNone = (template: () => any): Job =>
-  afterFill("behind", ({ space }, n) =>
-    times(2 * n, (i) => Effect.filterOrFail(space.takeIfPresent(template()), (found) => Option.isSome(found) === i < n))
-  )
-
+/**
+ * Only a busy worker may skip the tuples that have not matched. A predicate may read the clock or other state, so a
+ * single take, and a worker before it waits, must test them again.
+ */
 const tupleJobs: Record<string, Job> = {
   "a quick worker behind other tuples": afterFill("behind", (h, n) => work(h, n, () => Effect.void)),
   "a quick worker ahead of other tuples": afterFill("ahead", (h, n) => work(h, n, () => Effect.void)),
@@ -138,30 +136,13 @@ const tupleJobs: Record<string, Job> = {
   "a concurrent worker among other tuples": afterFill("mixed", (h, n) => work(h, n, () => Effect.sleep(100), 8)),
   "a worker whose first deliveries fail": afterFill("ahead", (h, n) =>
     work(h, n, (deliveries) => (deliveries === 1 ? Effect.fail("first") : Effect.void))
-  ),
-  "a worker that waits for each tuple": afterFill("behind", (h, n) =>
-    Effect.all([work(h, 2 * n, () => Effect.void), times(n, (i) => Effect.delay(h.space.out(["task", 2 * i]), 100))], {
-      concurrency: 2
-    })
-  ),
-  "takes among other tuples": afterFill("mixed", ({ space }, n) => times(n, () => space.take(even))),
-  "concurrent takes among other tuples": afterFill("mixed", ({ space }, n) =>
-    Effect.replicateEffect(space.take(even), n, { concurrency: 4 })
-  ),
-  "takes until none is present": untilNone(() => even)
+  )
 }
 
-/** A client can't send a custom Schema. */
-const schemaJobs = { "takes with a Schema": untilNone(() => ["task", TupleSpace.is(isEvenSchema)]) }
-
-const transactionJobs: Record<string, Job> = {
-  "takes in transactions": afterFill("mixed", ({ space }, n) => times(n, () => Tx.transact(space.take(even))))
-}
-
-const jobs: Record<string, Job> = { ...treeJobs, ...coordinationJobs, ...tupleJobs, ...schemaJobs, ...transactionJobs }
+const jobs: Record<string, Job> = { ...treeJobs, ...coordinationJobs, ...tupleJobs }
 
 export const places = {
-  "without a store": Object.keys({ ...tupleJobs, ...schemaJobs }),
+  "without a store": Object.keys(tupleJobs),
   "in memory": Object.keys(jobs),
   "on a remote store": Object.keys(jobs),
   "through a typed client": Object.keys({ ...treeJobs, ...coordinationJobs, ...tupleJobs })
