@@ -74,7 +74,9 @@ test("the dashboard lists those of all subscriptions in pages, and only a writer
     ...Array.from("abc", () => ({ subscription: "mail", deliveries: 1, error: "syntax error" }))
   ])
   expect(JSON.stringify(rows)).not.toContain("hunter2")
-  expect((yield* ada["Admin.status"]()).problems).toMatchObject([
+  // Other problems depend on the clock, such as the failures that a process reports.
+  const { problems } = yield* ada["Admin.status"]()
+  expect(problems.filter(({ list }) => list === "dead")).toMatchObject([
     { name: "audit", message: "at least 50 dead letters", list: "dead" },
     { name: "mail", message: "3 dead letters", list: "dead" }
   ])
