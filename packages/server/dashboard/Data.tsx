@@ -3,14 +3,15 @@ import * as Effect from "effect/Effect"
 import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
-import { count, duration, some } from "./format.ts"
+import { count, some } from "./format.ts"
 import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
-import { Action, Alert, Card, type Column, Empty, Heading, Loaded, Table, Tabs } from "./parts.tsx"
+import { Action, Alert, Card, type Column, Empty, Heading, Table, Tabs } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
 import { columnsOf, RowPages } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
+import { Subscriptions } from "./Topic.tsx"
 
 /** Of many collections, the status has only the names. This asks for the rest of those that are shown. */
 const useDetails = (collections: ReadonlyArray<Collection>): ReadonlyArray<Collection> => {
@@ -174,35 +175,3 @@ const Contents = ({ collection, here, section }: ContentsProps) => {
     </Values>
   )
 }
-
-const Subscriptions = ({ collection }: { readonly collection: string }) => (
-  <Card title="Subscribers">
-    <Loaded result={usePoll(collection, (admin) => admin["Admin.subscriptions"]({ collection }))}>
-      {(subscriptions) => (
-        <Table
-          rows={subscriptions}
-          columns={[
-            { title: "subscription", class: "wide", cell: ({ name }) => name },
-            {
-              title: "unread",
-              class: "number",
-              cell: ({ hasMore, unread }) => `${count(unread)}${hasMore ? " or more" : ""}`
-            },
-            {
-              title: "behind by",
-              class: "number",
-              cell: ({ lagMillis, unread }) =>
-                lagMillis === undefined ? (
-                  <span class="muted">{unread === 0 ? "up to date" : "unknown"}</span>
-                ) : (
-                  duration(lagMillis)
-                )
-            }
-          ]}
-          keyOf={({ name }) => name}
-          empty="This topic has no subscriptions."
-        />
-      )}
-    </Loaded>
-  </Card>
-)
