@@ -162,26 +162,9 @@ export const violations = ({ path, text }: Source): ReadonlyArray<string> => {
     )
 }
 
-/** Compares the index of `findings` with the scripts in that folder. */
-export const unlistedFindings = (all: ReadonlyArray<Source>): ReadonlyArray<string> => {
-  const index = "findings/README.md"
-  const text = all.find(({ path }) => path === index)?.text ?? ""
-  const listed = Array.from(text.matchAll(/^\| \[.+?\]\((.+?)\)/gm), ([, name]) => `findings/${name}`)
-  const scripts = all.map(({ path }) => path).filter((path) => path.startsWith("findings/") && path !== index)
-  return [
-    ...scripts.filter((path) => !listed.includes(path)).map((path) => `${index} has no row for ${path}`),
-    ...listed.filter((path) => !scripts.includes(path)).map((path) => `${index} lists ${path}, which does not exist`)
-  ]
-}
-
 if (import.meta.main) {
   const all = sources()
-  const found = [
-    ...all.flatMap(violations),
-    ...all.flatMap(incompleteDocstrings),
-    ...unlistedFindings(all),
-    ...unknownNames(all)
-  ]
+  const found = [...all.flatMap(violations), ...all.flatMap(incompleteDocstrings), ...unknownNames(all)]
   console.log([...found, `${found.length} violations of the conventions`].join("\n"))
   process.exitCode = found.length === 0 ? 0 : 1
 }

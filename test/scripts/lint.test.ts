@@ -4,7 +4,7 @@ import * as Fs from "node:fs"
 import { tmpdir } from "node:os"
 import { dirname, join } from "node:path"
 import { assert, beforeAll, describe, it } from "@effect/vitest"
-import { unlistedFindings, violations } from "../../scripts/conventions.ts"
+import { violations } from "../../scripts/conventions.ts"
 import { incompleteDocstrings } from "../../scripts/docs/docstrings.ts"
 import { unknownNames } from "../../scripts/docs/names.ts"
 import { root } from "../../scripts/files.ts"
@@ -249,15 +249,6 @@ describe("docstrings", () => {
     const found = lacks(`${docstring(parts)}export interface DNew {\n${members.join("\n")}\n}`)
     assert.deepEqual(found, Array(4).fill("its result - Errors: - Cost:"))
   })
-})
-
-it("the index of findings has a row for each script", () => {
-  const index = { path: "findings/README.md", text: "| [a](a.sh) | x |\n| [b](b.sh) | y |" }
-  const scripts = ["a", "c"].map((name) => ({ path: `findings/${name}.sh`, text: "" }))
-  assert.deepEqual(unlistedFindings([index, ...scripts]), [
-    "findings/README.md has no row for findings/c.sh",
-    "findings/README.md lists findings/b.sh, which does not exist"
-  ])
 })
 
 it("unknownNames reports files and identifiers in internal docs and comments that don't exist", () => {

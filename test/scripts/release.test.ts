@@ -19,7 +19,7 @@ it("every file has the current weftVersion, and the changelog has a section for 
 
 it("after a version bump, the old version remains only in historical files such as the changelog", () => {
   const old = new RegExp(`(?<![\\d.])${weftVersion.replaceAll(".", "\\.")}(?!\\.?\\d)`)
-  const files = all.filter(({ path }) => !/^(CHANGELOG|findings\/|test\/recorded\/)|package-lock/.test(path))
+  const files = all.filter(({ path }) => !/^(CHANGELOG|test\/recorded\/)|package-lock/.test(path))
   expect(pathsOf(files.filter((source) => old.test(withVersion(source, "98.76.54").text)))).toEqual([])
   expect(pathsOf(files)).toContain("deploy/Dockerfile")
 })

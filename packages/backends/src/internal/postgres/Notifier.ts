@@ -2,8 +2,11 @@
  * Notifies the processes of one schema of each other's commits by `LISTEN`, with one connection for all its stores.
  *
  * A notification is only a hint to read the log. It is a statement of its own after the commit (`Announcer.ts`). So a
- * process can die between the two, and a poll finds what was not announced. Behind a pooler, which drops notifications,
- * there is only the poll. A commit that finds no listener (`listenersSql.ts`) is not announced.
+ * process can die between the two, and a poll finds what was not announced. Behind a pooler, which misdelivers
+ * notifications, there is only the poll. A commit that finds no listener (`listenersSql.ts`) is not announced.
+ *
+ * In PostgreSQL 18, a `NOTIFY` wakes each listening session of the database, whatever its channel. So channels save
+ * only the client's work, and a process listens with as few connections as it can.
  *
  * The channels of all stores (`core/keys/Channels.ts`) are spread over 256 names for `LISTEN`. So a process that
  * follows few channels is notified of few unrelated commits, and the number of names stays bounded however many stores

@@ -195,7 +195,7 @@ export class Target {
 
   /**
    * Commits records, unless the marker or the fence has changed. It is not written with `Effect.gen`, because V8 would
-   * then keep the records alive until a full garbage collection (findings/node-generator-closure.sh).
+   * then keep the records alive until a full garbage collection (seen in Node 24).
    */
   private readonly commit = Effect.fnUntraced({ self: this }, function* (records: ReadonlyArray<BackupRecord>) {
     const reads = [

@@ -133,7 +133,7 @@ const inspectSession = ({ driver, tag, watched }: Connection): Effect.Effect<Ses
 /**
  * Sends one statement at the isolation level READ COMMITTED, so that it sees what was committed while it waited for a
  * lock. If the database has another default, the statement gets a transaction of that level. A procedure can't commit
- * within `BEGIN`, so it sets the level itself.
+ * within `BEGIN`, so it sets the level itself. On PostgreSQL 18, it must also be the first statement of its pipeline.
  */
 const send = ({ driver, tag, watched }: Connection, session: Session, sql: string, params: ReadonlyArray<unknown>) => {
   if (session.isReadCommitted || sql.startsWith("call "))
