@@ -1,11 +1,8 @@
 /** The parts of `npm run site` that decide whether it fails. `npm run check -- site` builds the real site. */
-import { readFileSync } from "node:fs"
 import { expect, it } from "vitest"
 import { brokenLinks } from "../../scripts/site/brokenLinks.ts"
 import { contentsOf, llmsTxt, unlistedPages } from "../../scripts/site/navigation.ts"
 import { pagesOfRepository } from "../../scripts/site/pages.ts"
-import { ownWordsOnly, searchOf } from "../../scripts/site/searchIndex.ts"
-import { sectionsOf } from "../../scripts/site/sections.ts"
 
 it("a link to a missing page, section or image is broken, and no other", () => {
   const good = ["./b.html#there", "#here", "/", "../llms.txt", "https://example.org/gone"]
@@ -49,63 +46,4 @@ it("llms.txt has the ten rules, and the pages of the guide and the manual", () =
   expect(text.match(/^\d+\. \*\*/gm)).toHaveLength(10)
   expect(text).toContain("## Getting started\n\n- [Install](guide/install.md)\n")
   expect(text).toContain("- [Deployment](operations/deployment.md)\n")
-})
-
-const aliases = readFileSync(new URL("../../scripts/site/tools/vitepress/aliases.json", import.meta.url), "utf8")
-const nameOf = (id: string) => id.slice(1).replace(".html", "")
-
-it("the search has aliases only for sections that exist", () => {
-  const sections = new Set(pages.flatMap(sectionsOf).map(({ id }) => nameOf(id)))
-  expect(Object.keys(JSON.parse(aliases)).filter((section) => !sections.has(section))).toEqual([])
-})
-
-it("the aliases have under 2,000 words", () => {
-  expect(aliases.trim().split(/\s+/).length).toBeLessThan(2000)
-})
-
-const search = searchOf(pages)
-const searchOwnWords = searchOf(pages, ownWordsOnly)
-
-it.each([
-  ["permissions", "guide/logins#permissions"],
-  ["dashboard", "operations/dashboard#dashboard"],
-  ["browser client", "guide/live-queries#the-browser-client"],
-  ["tenants", "guide/tenants#create-a-tenant"],
-  ["namespace", "guide/stores#multiple-stores-and-namespaces"],
-  ["outageTimeout", "operations/redis#failure-modes"],
-  ["responseTimeout", "operations/settings#postgres"],
-  ["pollInterval", "operations/settings#file"],
-  ["Duration", "operations/settings#settings"],
-  ["URL", "guide/stores#stores"],
-  ["location", "operations/moving#how-a-process-finds-the-new-location"],
-  ["read-only transaction", "guide/hot-keys#read-only-transactions-and-snapshots"],
-  ["aggregate", "guide/modelling-in-depth#aggregates"],
-  ["primitive", "guide/locks#primitives-mutex-semaphore-latch-barrier-election"],
-  ["compatible", "guide/changing-your-data#schema-compatibility"],
-  ["concurrently", "guide/transactions-in-depth#nested-transactions-and-concurrency"],
-  ["unavailable", "guide/stores#outages"],
-  ["compared with", "guide/web#compared-with-convex"],
-  ["authentication", "operations/security#authentication"],
-  ["authorization", "operations/security#authorization"],
-  ["audit log", "operations/security#audit-log"],
-  ["ACID", "guide/transactions#acid-guarantees"],
-  ["latency", "operations/dashboard#history-and-latency"],
-  ["throughput", "operations/postgres#throughput"],
-  ["TTL", "guide/modelling-in-depth#time-to-live-ttl"],
-  ["saga", "guide/workflows#example-an-order-saga"],
-  ["CLI", "operations/command-line#cli"],
-  ["rate limiting", "guide/jobs-workers#rate-limiting-and-pausing"],
-  ["deduplication", "guide/jobs-patterns#deduplication-debouncing-and-throttling"],
-  ["priority", "guide/jobs#priority-delays-and-other-options"]
-])("the first three results for %s include %s, with and without aliases and synonyms", (term, section) => {
-  expect(searchOwnWords(term).slice(0, 3).map(nameOf)).toContain(section)
-  expect(search(term).slice(0, 3).map(nameOf)).toContain(section)
-})
-
-it.each([
-  ["an alias", "ZADD", "guide/collections#leaderboards"],
-  ["a synonym", "k8s", "operations/deployment#your-application-in-docker-or-kubernetes"]
-])("only %s leads from %s to %s", (_, term, section) => {
-  expect(search(term).map(nameOf)[0]).toBe(section)
-  expect(searchOwnWords(term).map(nameOf)).not.toContain(section)
 })

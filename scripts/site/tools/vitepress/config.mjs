@@ -1,7 +1,6 @@
 /** The settings of VitePress. `scripts/site.ts` copies this folder beside the pages, and adds `sidebar.json`. */
 import { readFileSync } from "node:fs"
 import { fileURLToPath } from "node:url"
-import { search } from "./search.mjs"
 
 const beside = (path) => fileURLToPath(new URL(path, import.meta.url))
 
@@ -45,6 +44,6 @@ export default {
     ],
     sidebar: JSON.parse(readFileSync(beside("sidebar.json"), "utf8")),
     outline: [2, 4],
-    search
+    search: { provider: "local" }
   }
 }
