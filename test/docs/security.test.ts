@@ -1,18 +1,19 @@
-/** Each guarantee of the security guide names tests that exist. */
+/** Each security guarantee names tests that exist. */
 import { readFileSync } from "node:fs"
 import { expect, it } from "vitest"
 
-const guide = new URL("../../docs/operations/security.md", import.meta.url)
-const [, section = ""] = readFileSync(guide, "utf8").split(/^## Guarantees\n/m)
+const page = new URL("../../docs/internals/GUARANTEES.md", import.meta.url)
+const sections = readFileSync(page, "utf8").split(/^## /m)
+const section = sections.find((each) => each.startsWith("Security\n")) ?? ""
 const rows = section.split("\n").filter((line) => line.startsWith("|") && !/^\| (guarantee|---) \|/.test(line))
 
-it("the security guide has guarantees", () => expect(rows.length).toBeGreaterThan(10))
+it("the page has security guarantees", () => expect(rows.length).toBeGreaterThan(10))
 
 it.each(rows.map((row) => row.split(" | ")))("a test exists for %s", (_, tests = "") => {
   const links = Array.from(tests.matchAll(/\[([^\]]+)\]\(([^)]+\.test\.ts)\)/g))
   expect(links).not.toEqual([])
   for (const [, title = "", file = ""] of links) {
-    const source = readFileSync(new URL(file, guide), "utf8")
+    const source = readFileSync(new URL(file, page), "utf8")
     // A link has the title of a test, or its beginning.
     const titles = Array.from(
       source.matchAll(/(?:\b(?:it|describe)[\w.]*|\))\(\s*(["`'])(.*?)\1/g),
