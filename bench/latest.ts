@@ -3,7 +3,7 @@ import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { benchmarks } from "./benchmarks.ts"
 import { type Figure, goalText, number, ratiosOf, type Result, units } from "./report.ts"
-import { type Row, tables } from "./summary.ts"
+import { readmeRows, type Row } from "./summary.ts"
 
 /** `measured` is the day, as in 2026-12-24. */
 type Line = Omit<Result, "verdicts" | "peerDetails"> &
@@ -52,9 +52,9 @@ const countsBeside = ({ attempts, details, peerDetails }: Line): string =>
     .join(", ")
 
 const tableRow = (line: Line): string => {
-  const { benchmark, measured, ours, unit, workload } = line
+  const { benchmark, measured, ours, peer, unit, workload } = line
   const ratios = ratiosOf(line).map(ratio)
-  return `| ${[benchmark, workload, number(ours.median) + units[unit], ...ratios, goalText(line), countsBeside(line), measured].join(" | ")} |`
+  return `| ${[benchmark, workload, number(ours.median) + units[unit], peer?.name ?? "", ...ratios, goalText(line), countsBeside(line), measured].join(" | ")} |`
 }
 
 const find = (lines: ReadonlyArray<Line>, benchmark: string, workload: string): Line | undefined =>
@@ -92,15 +92,13 @@ export const keep = (name: string, workloads: ReadonlyArray<string>, results: Re
   writeFileSync(data, lines.map((line) => `${JSON.stringify(line)}\n`).join(""))
   const text = `# Latest results
 
-\`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. A speed is the median of three runs, or their range if they differ by over a fifth. Benchmarks without a row have not been measured with today's engine. \`latest.jsonl\` has the names of peers, and versions.
+\`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. A speed is the median of three runs, or their range if they differ by over a fifth. Benchmarks without a row have not been measured with today's engine. \`latest.jsonl\` has all counts, and the versions.
 
-| benchmark | workload | Weft | speed over the peer | speed over the limit | goal | counts (the peer's) | measured |
-| --- | --- | --- | --- | --- | --- | --- | --- |
+| benchmark | workload | Weft | peer | speed over the peer | speed over the limit | goal | counts (the peer's) | measured |
+| --- | --- | --- | --- | --- | --- | --- | --- | --- |
 ${lines.map(tableRow).join("\n")}
 `
   writeFileSync(join(import.meta.dirname, "results", "README.md"), text)
-  for (const [path, rows] of Object.entries(tables)) {
-    const file = join(import.meta.dirname, "..", path)
-    writeFileSync(file, withSummary(readFileSync(file, "utf8"), rows, lines))
-  }
+  const readme = join(import.meta.dirname, "..", "README.md")
+  writeFileSync(readme, withSummary(readFileSync(readme, "utf8"), readmeRows, lines))
 }

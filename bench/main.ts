@@ -14,7 +14,7 @@ import { installPeers } from "./install.ts"
 import { keep, lastOf } from "./latest.ts"
 import type { Measure, Part, Parts, Subject, Workload } from "./lib.ts"
 import { changeLine, collect, passes, table, type Repetition } from "./report.ts"
-import { readmeRows, type Row, rows } from "./summary.ts"
+import { readmeRows } from "./summary.ts"
 import { withCompileCache } from "./support/children.ts"
 
 /** Time limit for one subject in seconds, including warm-up and preparation. Adding a million jobs takes minutes. */
@@ -107,14 +107,10 @@ const repeat = async (id: string, chosen: Chosen): Promise<ReadonlyArray<Repetit
   return repetitions
 }
 
-const isInTable = (shown: ReadonlyArray<Row>, id: string, name: string): boolean =>
-  shown.some((row) => row.benchmark === id && row.workloads.includes(name))
-
-/** `--goals` also chooses the workloads of the guide's table. `--readme` chooses only those of the README's. */
 const isChosen = (id: string, { goal, name }: Workload): boolean =>
   options.workload.some((text) => name.includes(text)) &&
-  (!options.goals || goal !== undefined || isInTable(rows, id, name)) &&
-  (!options.readme || isInTable(readmeRows, id, name))
+  (!options.goals || goal !== undefined) &&
+  (!options.readme || readmeRows.some((row) => row.benchmark === id && row.workloads.includes(name)))
 
 /** Repetitions are the outer loop, so that a shared subject alternates with all the others. */
 const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): Promise<boolean> => {

@@ -9,7 +9,7 @@ import { changeLine, collect, passes, table, type Repetition } from "../../bench
 import { checkConsistency } from "../../bench/applications/ordersModel.ts"
 import { benchmarks } from "../../bench/benchmarks.ts"
 import { readLines, withSummary } from "../../bench/latest.ts"
-import { tables } from "../../bench/summary.ts"
+import { readmeRows } from "../../bench/summary.ts"
 
 const subject: Subject = { name: "s", run: () => Promise.resolve({ value: 0 }) }
 const run = { seconds: 1, load: 0, cores: 2 }
@@ -82,10 +82,10 @@ describe("bench", () => {
     assert.include(shown(9.7, 9.8, 9.9), "| peer | on par |")
   })
 
-  it.each(Object.entries(tables))("%s shows the latest results, of workloads that have a peer", async (path, rows) => {
-    const text = readFileSync(new URL(`../../${path}`, import.meta.url), "utf8")
-    assert.strictEqual(withSummary(text.replace("| Weft is |", "| changed |"), rows, readLines()), text)
-    for (const { benchmark, workloads } of rows) {
+  it("the README shows the latest results, of workloads that have a peer", async () => {
+    const text = readFileSync(new URL("../../README.md", import.meta.url), "utf8")
+    assert.strictEqual(withSummary(text.replace("| Weft is |", "| changed |"), readmeRows, readLines()), text)
+    for (const { benchmark, workloads } of readmeRows) {
       const compared = (await benchmarks[benchmark]!.load()).filter(({ peer }) => peer !== undefined)
       assert.includeMembers(
         compared.map(({ name }) => name),
