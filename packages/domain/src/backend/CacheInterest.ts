@@ -5,7 +5,7 @@
  *
  * Hearing a channel keeps its cached cells usable while other processes commit, but the store must send all their
  * changed keys. That does not always pay. Workers that share a queue would each get the keys of all others, and hardly
- * read one of them: with 16 workers, a job cost 13 times the bytes.
+ * read one of them: with 16 workers, a job would cost 13 times the bytes.
  *
  * So each channel has a *credit*, which is counted in keys. Each key that the store sends costs 1. Each lookup that
  * needs these keys earns about what a miss would have cost. A channel without credit is not heard. The store also has

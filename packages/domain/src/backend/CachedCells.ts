@@ -3,8 +3,8 @@
  * received as changes of other processes. Pure.
  *
  * Most new orders and log lines are never read. In one segment, they would push out what the process reads all the
- * time: an order with an invoice of 40 kB took 2.4 calls instead of 1. But a process may also fill a map, and read it
- * later. So unread cells get all memory that the read ones leave, and are evicted first.
+ * time, and each such read would need a call. But a process may also fill a map, and read it later.
+ * So unread cells get all memory that the read ones leave, and are evicted first.
  */
 import type { Cell } from "../core/commits/Commit.ts"
 import type { Version } from "../core/commits/Version.ts"

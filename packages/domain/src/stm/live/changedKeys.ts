@@ -3,8 +3,7 @@
  * of them (`isUntouched` in `liveQuery.ts`).
  *
  * After a write, each reader of a shared query asks this same question, to check that it is still authorized. Without a
- * cache, each would search all commits in between, also those of other collections. So the last results are kept. After
- * 500 commits, a reader took 100 µs without the cache, and takes 3 µs with it.
+ * cache, each would search all commits in between, also those of other collections. So the last results are kept.
  */
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { Version } from "../../core/commits/Version.ts"

@@ -12,8 +12,8 @@
  * reads a further collection, the stream restarts at the snapshot's version. That works only while the store's log
  * still has that version. So before the store truncates its log, the stream begins to follow the reserve, too.
  *
- * Measured in simulated time, with 200 concurrent transfers a second: a report over 1,500 accounts delays a write by 3
- * ms. With priority instead of a snapshot, it was 2,675 ms.
+ * In simulated time, with 200 concurrent transfers a second: a report over 1,500 accounts delays a write by 3
+ * ms. With priority instead of a snapshot, it would be 2,675 ms.
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"

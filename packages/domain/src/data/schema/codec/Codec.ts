@@ -98,7 +98,7 @@ export class Codec<A> implements LazyEncoder {
   private readonly fast: FastCodec | undefined
   /**
    * `fast`, unless the last conversion has returned an effect that had to be run. The next one probably will, too, and
-   * trying the fast codec in vain made a read with a service 1.6 times as costly.
+   * trying the fast codec in vain makes a read with a service 1.6 times as costly.
    */
   private fastToTry: FastCodec | undefined
   private readonly format: Format

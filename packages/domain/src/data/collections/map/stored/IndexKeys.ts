@@ -3,7 +3,7 @@
  * the function of the index that gives an entry's index keys.
  *
  * A read can't trust an index cell by itself. A process without the index leaves stale cells, and so does one whose `of`
- * has changed. But encoding all index keys of each row took 44 % of a process's time, with 20 keys in an entry. So this
+ * has changed. But encoding all index keys of each row is costly if an entry has many keys. So this
  * compares the keys without encoding them, and caches long lists of them. A stored value never changes, so its keys
  * stay right as long as the store or the read cache returns the same object.
  */
