@@ -109,6 +109,7 @@ const PauseButton = ({ queue: { heldUntilMillis = 0, isPaused, name: queue } }: 
   const action = isPaused || heldUntilMillis > 0 ? "resume" : "pause"
   return (
     <Action
+      target={action}
       run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
       done={() => (action === "pause" ? "Paused. Active jobs continue." : "Resumed.")}
     >

@@ -2,7 +2,7 @@
 import type { Client, LockRequest, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
 import { count, duration } from "./format.ts"
-import { Action, Alert, Badge, Card, type Column, Heading, Loaded, Short, Table, When } from "./parts.tsx"
+import { Action, Alert, Badge, Card, type Column, Heading, Loaded, Short, Table, unchanged, When } from "./parts.tsx"
 import { link } from "./route.ts"
 
 const toolNames = new Map([
@@ -26,9 +26,10 @@ const actionColumn = <A,>({ mayWrite, user }: Status, cell: Column<A>["cell"]): 
 const EndSession = ({ name, session, stamp }: { name: string; session: string; stamp?: number }) => (
   <Action
     class="danger"
+    target={[session, stamp]}
     confirm={`End the session of ${name}? It loses all its locks, and its jobs start again.`}
     run={(admin) => admin["Admin.endSession"]({ session, stamp })}
-    done={(hasEnded) => (hasEnded ? `Ended the session of ${name}.` : "It was already gone. Nothing was changed.")}
+    done={(hasEnded) => (hasEnded ? `Ended the session of ${name}.` : unchanged("It was already gone."))}
   >
     End session
   </Action>

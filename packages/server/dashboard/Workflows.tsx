@@ -81,6 +81,7 @@ const Buttons = ({ workflow: { counts, queue: controls } }: { readonly workflow:
       )}
       <Action
         key="controls"
+        target={action}
         run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
         done={() => (action === "pause" ? "Paused. Active runs continue." : "Unpaused.")}
       >

@@ -42,11 +42,13 @@ export interface CallResult<A> {
   readonly problem?: string | undefined
 }
 
+export const notResponding = "The server is not responding"
+
 const problemOf = (cause: Cause.Cause<unknown>): string => {
   const error = Cause.squash(cause)
   if (error instanceof StoreError) return error.reason.message
   const isLost = error instanceof RpcClientError || Cause.isTimeoutError(error)
-  return isLost ? "The server is not responding" : error instanceof Error ? error.message : String(error)
+  return isLost ? notResponding : error instanceof Error ? error.message : String(error)
 }
 
 const resultOf = <A>(exit: Exit.Exit<A, unknown>): CallResult<A> =>

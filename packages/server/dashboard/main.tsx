@@ -9,9 +9,10 @@ import { setStoreTime, shortNumber } from "./format.ts"
 import { Jobs, troubleOf, worstFirst } from "./Jobs.tsx"
 import { Load } from "./Load.tsx"
 import { Overview } from "./Overview.tsx"
-import { Alert, Badge, Empty, Notice } from "./parts.tsx"
+import { Alert, Badge, Empty, Notice, notify, unchanged } from "./parts.tsx"
 import { Clients, Locks } from "./Processes.tsx"
 import { link, type Params, useRoute, type View } from "./route.ts"
+import { guardClicks } from "./steady.ts"
 import { Transactions } from "./Transactions.tsx"
 import { Workflows } from "./Workflows.tsx"
 
@@ -140,6 +141,8 @@ addEventListener("keydown", (event) => {
   event.preventDefault()
   search.select()
 })
+
+guardClicks(() => notify(unchanged("What you clicked had only just appeared or moved.")))
 
 const root = document.getElementById("app")!
 root.replaceChildren()

@@ -1,7 +1,7 @@
 /** The pieces that all views of the dashboard use. Stored values only ever become text, never markup. */
 import type { ComponentChildren } from "preact"
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks"
-import { type CallResult, type Call, call } from "./client.ts"
+import { type CallResult, type Call, call, notResponding } from "./client.ts"
 import { relative, shortIds, time } from "./format.ts"
 import { go } from "./route.ts"
 
@@ -82,7 +82,7 @@ interface TableProps<A> {
 
 /** A click anywhere in a row follows its link, unless it selects text or hits a control. */
 const followRow = (to: string) => (event: MouseEvent) => {
-  const isControl = event.target instanceof Element && event.target.closest("a, button") !== null
+  const isControl = event.target instanceof Element && event.target.closest("a, button, dialog") !== null
   if (!isControl && getSelection()?.isCollapsed !== false) go(to)
 }
 
@@ -105,7 +105,12 @@ export const Table = <A,>({ columns, empty, keyOf, linkOf, rows }: TableProps<A>
           {rows.map((row, index) => {
             const to = linkOf?.(row)
             return (
-              <tr key={keyOf(row, index)} class={to && "linked"} onClick={to === undefined ? undefined : followRow(to)}>
+              <tr
+                key={keyOf(row, index)}
+                class={to && "linked"}
+                data-target={to}
+                onClick={to === undefined ? undefined : followRow(to)}
+              >
                 {columns.map((column, i) => (
                   <td key={i} class={column.class}>
                     {i === 0 && to !== undefined ? <a href={to}>{column.cell(row)}</a> : column.cell(row)}
@@ -154,21 +159,28 @@ export const Tabs = ({ tabs }: { readonly tabs: ReadonlyArray<Tab> }) => (
   </nav>
 )
 
-/** Details beside a list. Escape, the button and a click outside lead to `back`. */
-export const Panel = ({ back, children, title }: Children & { readonly title: string; readonly back: string }) => {
+/** Keeps the `dialog` that gets this ref open. */
+const useModal = () => {
   const dialog = useRef<HTMLDialogElement>(null)
   useLayoutEffect(() => {
     const element = dialog.current!
     element.showModal()
-    // This returns the focus to the row.
+    // This returns the focus to where it was.
     return () => element.close()
   }, [])
+  return dialog
+}
+
+/** Details beside a list. Escape, the button and a click outside lead to `back`. */
+export const Panel = ({ back, children, title }: Children & { readonly title: string; readonly back: string }) => {
+  const dialog = useModal()
   return (
     <dialog
       ref={dialog}
       aria-label={title}
       onCancel={() => go(back)}
-      onMouseDown={({ target }) => target === dialog.current && go(back)}
+      // The second half of a double click on a row must not close its panel.
+      onMouseDown={({ detail, target }) => target === dialog.current && detail < 2 && go(back)}
     >
       <div>
         <header>
@@ -193,12 +205,12 @@ export const Facts = ({ facts }: { readonly facts: Readonly<Record<string, Compo
   </dl>
 )
 
-type Message = { readonly text: string; readonly tone: Tone }
+export type Message = { readonly text: string; readonly tone: Tone }
 
 const listeners = new Set<(message: Message | undefined) => void>()
 let timer: ReturnType<typeof setTimeout> | undefined
 
-/** Tells what a button has done. An error stays until the next message, or a click. */
+/** Tells what a button has done. All but good news stays until the next message, or a click. */
 export const notify = (message: Message | undefined): void => {
   clearTimeout(timer)
   for (const listener of listeners) listener(message)
@@ -218,43 +230,86 @@ export const Notice = () => {
   )
 }
 
-interface ActionProps<A> extends Children {
+export interface ActionProps<A> extends Children {
   readonly run: Call<A>
-  readonly done: (result: A) => string
-  /** Asks this first, in the place of the button. */
+  /** Tells what the call has done. A plain text is good news. */
+  readonly done: (result: A) => string | Message
+  /** Asks this first. It must name the target. "Yes" does what `run` did when the question was asked. */
   readonly confirm?: string | undefined
+  /** What the button does to what, as JSON. A change withdraws the question. Default: `confirm`. */
+  readonly target?: unknown
+  readonly disabled?: boolean | undefined
   readonly class?: string
 }
 
-/** A button that changes the store. */
-export const Action = <A,>({ children, confirm, done, run, ...props }: ActionProps<A>) => {
-  const [state, setState] = useState<"idle" | "asking" | "busy">("idle")
-  const button = useRef<HTMLButtonElement>(null)
-  useEffect(() => void (state === "asking" && button.current?.focus()), [state])
-  const start = async () => {
-    setState("busy")
-    const { problem, value } = await call(run)
-    setState("idle")
-    notify(problem === undefined ? { text: done(value!), tone: "good" } : { text: problem, tone: "bad" })
-  }
-  return state === "asking" ? (
-    <span class="confirm" role="group" aria-label={confirm}>
-      {confirm}
-      <button type="button" class={props.class ?? "primary"} onClick={start}>
+/** For a call that has found its target changed or gone. */
+export const unchanged = (why: string): Message => ({ text: `${why} Nothing was changed.`, tone: "warn" })
+
+interface QuestionProps {
+  readonly text: string
+  readonly class: string
+  readonly answer: (isYes: boolean) => void
+}
+
+/** A dialog stays in its place while the rows behind it move. */
+const Question = ({ answer, text, ...props }: QuestionProps) => (
+  <dialog ref={useModal()} class="question" role="alertdialog" aria-label={text} onCancel={() => answer(false)}>
+    <p>{text}</p>
+    <p class="buttons">
+      <button type="button" class={props.class} data-target="yes" onClick={() => answer(true)}>
         Yes
       </button>
-      <button type="button" ref={button} onClick={() => setState("idle")}>
+      <button type="button" autofocus onClick={() => answer(false)}>
         No
       </button>
-    </span>
-  ) : (
-    <button
-      type="button"
-      class={props.class}
-      disabled={state === "busy"}
-      onClick={confirm === undefined ? start : () => setState("asking")}
-    >
-      {state === "busy" ? "Working…" : children}
-    </button>
+    </p>
+  </dialog>
+)
+
+/** A button that changes the store. `steady.ts` guards it against clicks that were meant for something else. */
+export const Action = <A,>(props: ActionProps<A>) => {
+  const target = JSON.stringify(props.target ?? props.confirm ?? "")
+  const [isBusy, setBusy] = useState(false)
+  const [asked, setAsked] = useState<ActionProps<A>>()
+  const isAsking = useRef(false)
+  const ask = (question: ActionProps<A> | undefined) => {
+    isAsking.current = question !== undefined
+    setAsked(question)
+  }
+  useLayoutEffect(
+    () => () => {
+      if (!isAsking.current) return
+      ask(undefined)
+      notify(unchanged("The question was withdrawn, because its subject has changed."))
+    },
+    [target]
+  )
+  const start = async ({ done, run }: ActionProps<A>) => {
+    setBusy(true)
+    const { problem, value } = await call(run)
+    setBusy(false)
+    if (problem === notResponding)
+      return notify({ text: `${problem}. The change may have been made, so look before you repeat it.`, tone: "bad" })
+    const message = problem === undefined ? done(value!) : ({ text: problem, tone: "bad" } as const)
+    notify(typeof message === "string" ? { text: message, tone: "good" } : message)
+  }
+  const answer = (isYes: boolean) => {
+    ask(undefined)
+    if (isYes) void start(asked!)
+  }
+  return (
+    <>
+      <button
+        type="button"
+        class={props.class}
+        // The end of the work is a change, too.
+        data-target={`${isBusy} ${target}`}
+        disabled={isBusy || props.disabled}
+        onClick={() => (props.confirm === undefined ? start(props) : ask(props))}
+      >
+        {isBusy ? "Working…" : props.children}
+      </button>
+      {asked && <Question text={asked.confirm!} class={asked.class ?? "primary"} answer={answer} />}
+    </>
   )
 }
