@@ -13,7 +13,11 @@
  *   result are one commit, so they take effect exactly once. Such a step can wait for data with `Tx.retry`.
  * - **An execution that fails undoes what it has done**, even in the losing branches of a race, and stops its children.
  * - **An outage or a bad deploy stalls an execution**, and never ends it.
- * - **A suspended execution holds no worker.**
+ * - **A suspended execution holds no worker.** To save a replay, an execution first stays in its worker for up to a
+ *   second of sleeps. With more than 60 journal entries, it stays for sleeps of up to a minute, unless its queue is
+ *   limited or paused. It then lends its slot to others. `get` shows it as `running`, and `poll` as `Suspended`.
+ * - **A sleep inside a step** of up to a minute holds its slot, and restarts if the step is repeated. One of up to an
+ *   hour frees the slot and keeps its wake-up time, but counts towards `maxActive`.
  *
  * An execution replays its journal, as Temporal replays an event history, and its compensations make it a saga
  * (Garcia-Molina, Salem 1987, "Sagas").
@@ -436,7 +440,8 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
  *
  * `before` names what follows the new step: a step, a sleep, a signal or a race by its name, and a child or a queued
  * item by its idempotency key. If another new step follows, name both that step and what follows it, because an
- * execution may have missed the first deploy.
+ * execution may have missed the first deploy. If several children or items share a key, put the workflow or the queue
+ * first: `{ child: "Shipping/A17" }`. Each kind also takes a list: `{ step: ["pay 1", "pay 2"] }`.
  *
  * ```ts
  * if (yield* WeftWorkflow.patched(`mail ${month}`, { before: { sleep: `month ${month}` } })) yield* mail(month)

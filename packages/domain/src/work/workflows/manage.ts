@@ -189,10 +189,16 @@ export const get = <W extends Workflow.Any>(
  * repeats these failed steps, and no others. With an empty list it repeats none, so that fixed code continues. It never
  * repeats a failure that comes after the call. Joins your transaction. In a workflow, a replay gets the first response.
  *
+ * A retry of one step restarts from its first attempt. A retry of several steps repeats only the failed part of its
+ * last attempt. Parallel steps that have failed meanwhile are repeated, too, but failures that your code has caught are
+ * kept. A sibling child that you have cancelled is a defect of the parent, and restarts only once the parent has failed
+ * with that defect. To finish without that child, wrap its `execute` in `Effect.catchDefect`.
+ *
  * If an execution has stalled at a patch after a resume, its error names what to pass in `steps`.
  *
  * If it has failed because a child ran with a different payload, `keepPayload: true` starts that child again with its
- * stored payload. That applies once, and only if the fields that differ are those that the error names.
+ * stored payload. That applies once, and only if the fields that differ are those that the error names. It also covers
+ * up to 200 children of the same workflow that were refused with that one.
  *
  * If it is suspended, `skipBackoff: true` ends the `backoffs` that `get` shows, so that these steps use their next
  * attempts now. Other sleeps keep their end times, and so do the backoffs of its children. An execution that backs off
@@ -236,7 +242,8 @@ export const resume = (
  * Its children keep their keys, and the new execution takes them over. A child that has succeeded stays done, unless
  * its compensation has run. Any other child continues as after a resume of its parent, and repeats only the steps that
  * failed or were undone. If such a child has work that belongs to another payload, the new execution stops as failed,
- * and its error says what to do. A child that you have also removed starts from scratch.
+ * and its error says what to do. A child that you have also removed starts from scratch, so remove one that you have
+ * undone by hand.
  *
  * - Errors: `InvalidInput` if the execution has not ended, or if it is a child and one of its ancestors has not. A
  *   child can be removed, though, while its parent is failed and has no outcome of it.
