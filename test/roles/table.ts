@@ -100,8 +100,8 @@ const raw: Rows = {
 
 const dashboard: Rows = {
   Admin: {
-    nothing: "status stats collections locks clients",
-    read: "jobs job schedules executions execution searchEntries rows entry subscriptions",
+    nothing: "status stats collections locks clients progress",
+    read: "jobs job schedules executions execution searchEntries rows row entry subscriptions",
     write: "changeJobs changeJob changeQueue changeExecution resumeFailed interruptKey change retryDelayed edit",
     administrator: "hotKeys endSession history overview"
   }

@@ -1,14 +1,16 @@
 /** The view "Data" of the dashboard. It lists the store's collections, and shows the contents of one as a table. */
 import * as Effect from "effect/Effect"
-import type { Collection, Section, Row, Status } from "../src/protocol/operators/AdminResponses.ts"
+import type { Collection, Section, Row, Rows, Status } from "../src/protocol/operators/AdminResponses.ts"
+import { BulkAction } from "./Bulk.tsx"
 import { usePoll } from "./client.ts"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, some } from "./format.ts"
 import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
-import { Action, Alert, Card, type Column, Empty, Heading, Table, Tabs } from "./parts.tsx"
+import { Alert, Card, type Column, Empty, Heading, Table, Tabs } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
+import { RowButtons, RowPanel } from "./RowPanel.tsx"
 import { columnsOf, RowPages } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
 import { Subscriptions } from "./Topic.tsx"
@@ -106,7 +108,10 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
           <Contents collection={name} section={section} here={here} />
         )}
       </Card>
-      {params.entry !== undefined && section !== undefined && (
+      {params.entry !== undefined && section !== undefined && kind !== "DMap" && (
+        <RowPanel key={params.entry} collection={name} section={section} id={params.entry} here={here} />
+      )}
+      {params.entry !== undefined && section !== undefined && kind === "DMap" && (
         <EntryPanel
           key={params.entry}
           collection={name}
@@ -119,31 +124,22 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
   )
 }
 
-const actionsOf = (collection: string, { actions, name: section }: Section): ReadonlyArray<Column<Row>> => {
-  const buttons = ({ id }: Row) =>
-    actions.map((action) => (
-      <Action
-        key={action}
-        confirm={action === "remove" ? "Remove it permanently?" : undefined}
-        run={(admin) => admin["Admin.change"]({ collection, section, id, action })}
-        done={(wasThere) => (!wasThere ? "It was already gone." : action === "retry" ? "Requeued." : "Removed.")}
-      >
-        {action === "retry" ? "Retry" : "Remove"}
-      </Action>
-    ))
-  return actions.length === 0 ? [] : [{ title: "", class: "number actions", cell: buttons }]
+const actionsOf = (collection: string, section: Section): ReadonlyArray<Column<Row>> => {
+  const cell = (row: Row) => <RowButtons collection={collection} section={section} row={row} />
+  return section.actions.length === 0 ? [] : [{ title: "", class: "number actions pinned", cell }]
 }
 
-const RetryDelayed = ({ collection }: { readonly collection: string }) => (
+const RetryDelayed = ({ collection, seenAt }: { readonly collection: string; readonly seenAt: Rows["seenAt"] }) => (
   <div class="toolbar">
-    <Action
+    <BulkAction
       class="primary"
-      confirm="End all backoffs now? What was offered with a delay keeps its time."
-      run={(admin) => admin["Admin.retryDelayed"]({ collection })}
+      title={`End the backoffs of ${collection}`}
+      confirm={`End all backoffs of ${collection} now? What was offered with a delay keeps its time.`}
+      run={(bulkId) => (admin) => admin["Admin.retryDelayed"]({ collection, bulkId, seenAt })}
       done={(n) => `Ended ${some(n, "backoff")}.`}
     >
       Retry all
-    </Action>
+    </BulkAction>
   </div>
 )
 
@@ -159,14 +155,17 @@ const Contents = ({ collection, here, section }: ContentsProps) => {
   const result = useValues({ collection, section: section.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
   return (
     <Values result={result}>
-      {({ next, rows, warning }) => (
+      {({ next, rows, seenAt, warning }) => (
         <>
           <Alert tone="warn">{warning}</Alert>
-          {section.mayRetryDelayed === true && rows.length > 0 && <RetryDelayed collection={collection} />}
+          {section.mayRetryDelayed === true && rows.length > 0 && (
+            <RetryDelayed collection={collection} seenAt={seenAt} />
+          )}
           <Table
             rows={rows}
             columns={[...columnsOf(rows), ...actionsOf(collection, section)]}
             keyOf={({ id }) => id}
+            linkOf={({ id }) => link("data", { ...here, entry: id })}
             empty="Nothing here."
           />
           <RowPages here={here} next={next} />

@@ -4,12 +4,24 @@ import type {
   ExecutionAction,
   ExecutionDetail,
   ExecutionEvent,
+  Queue,
   Workflow
 } from "../src/protocol/operators/AdminResponses.ts"
-import { type Call } from "./client.ts"
-import { count, duration, relative, storeTime, text, time } from "./format.ts"
+import { count, duration, quoted, relative, storeTime, summary, text, time } from "./format.ts"
 import { Failures, Json, moment } from "./JobPanel.tsx"
-import { Action, Alert, Badge, Empty, Facts, Panel, type Tone } from "./parts.tsx"
+import { madeReady } from "./outcomes.ts"
+import {
+  Action,
+  type ActionProps,
+  Alert,
+  Badge,
+  Empty,
+  Facts,
+  type Message,
+  Panel,
+  type Tone,
+  unchanged
+} from "./parts.tsx"
 import { useValues, Values } from "./secrets.tsx"
 import { link } from "./route.ts"
 
@@ -41,22 +53,57 @@ const linkTo = ({ queue, tag }: Workflow, to: NonNullable<ExecutionEvent["child"
 /** What a resume repeats, keeps or skips. */
 type How = { readonly steps: ReadonlyArray<string> } | { readonly keepPayload: true } | { readonly skipBackoff: true }
 
-const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; readonly queue: string }) => {
-  const { backoffs, canKeepPayload, failureId, id, isInterrupting, state, steps } = execution
-  const change =
-    (action: ExecutionAction, how?: How): Call<boolean> =>
-    (admin) =>
-      admin["Admin.changeExecution"]({ queue, id, action, failureId, ...how })
-  const props = (action: ExecutionAction, done: string, how?: How) => ({
-    run: change(action, how),
-    done: (isChanged: boolean) => (isChanged ? done : "The execution has already ended. Nothing was changed.")
+/** Returns a function that makes the props of a button. */
+const actionsOn =
+  ({ failureId, id, startedMillis }: ExecutionDetail, { name: queue }: Queue) =>
+  (action: ExecutionAction, done: string | Message, how?: How): ActionProps<boolean> => ({
+    target: [id, startedMillis, action === "resume" && failureId],
+    run: (admin) => admin["Admin.changeExecution"]({ queue, id, action, failureId, startedMillis, ...how }),
+    done: (isChanged) => (isChanged ? done : unchanged("The execution is no longer in that state."))
   })
-  const resumes = (how?: How) => props("resume", "It continues as soon as possible.", how)
+
+const nameOf = ({ id, payload }: Execution): string => `the execution ${quoted(summary(payload) || id)}`
+
+interface ButtonsProps {
+  readonly execution: ExecutionDetail
+  readonly queue: Queue
+}
+
+const StopButton = ({ execution, queue }: ButtonsProps) => {
+  const [name, props] = [nameOf(execution), actionsOn(execution, queue)]
+  const requested = madeReady(queue, "The interrupt is requested.", "A worker will run its compensations.")
+  return execution.isInterrupting ? (
+    <Action
+      key="abort"
+      class="danger"
+      confirm={`End ${name} without undoing its other steps?`}
+      {...props("abort", "It has ended.")}
+    >
+      End without compensations
+    </Action>
+  ) : (
+    <Action
+      key="interrupt"
+      class="danger"
+      confirm={`Undo the steps of ${name}, and end it?`}
+      {...props("interrupt", requested)}
+    >
+      Interrupt
+    </Action>
+  )
+}
+
+const Buttons = ({ execution, queue }: ButtonsProps) => {
+  const { backoffs, canKeepPayload, state, steps } = execution
+  const name = nameOf(execution)
+  const props = actionsOn(execution, queue)
+  const resumes = (how?: How) =>
+    props("resume", madeReady(queue, "The execution is ready.", "It continues as soon as possible."), how)
   if (state === "ended") {
-    const confirm = "Delete it? Its key then starts a new execution, whose steps have the same idempotency keys."
+    const confirm = `Delete ${name}? Its key then starts a new execution, whose steps have the same idempotency keys.`
     return (
       <p class="buttons">
-        <Action key="remove" class="danger" confirm={confirm} run={change("remove")} done={() => "Removed."}>
+        <Action key="remove" class="danger" confirm={confirm} {...props("remove", "Removed.")}>
           Remove
         </Action>
       </p>
@@ -68,7 +115,11 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
       {choices?.map((step) => (
         <Action
           key={`step ${step}`}
-          confirm={step === "none" ? "Is its code fixed?" : "Later steps stay done. Run it again?"}
+          confirm={
+            step === "none"
+              ? `Resume ${name}? Is its code fixed?`
+              : `Run “${step}” of ${name} again? Later steps stay done.`
+          }
           {...resumes({ steps: [step] })}
         >
           {step === "none" ? "Resume without repeating a step" : `Repeat “${step}”`}
@@ -80,34 +131,20 @@ const Buttons = ({ execution, queue }: { readonly execution: ExecutionDetail; re
         </Action>
       )}
       {state === "failed" && canKeepPayload && (
-        <Action key="keep" confirm="Ignore the fields that differ?" {...resumes({ keepPayload: true })}>
+        <Action
+          key="keep"
+          confirm={`Resume ${name}, and ignore the fields that differ?`}
+          {...resumes({ keepPayload: true })}
+        >
           Resume with the child’s stored payload
         </Action>
       )}
       {state === "suspended" && backoffs !== undefined && (
-        <Action key="skip" confirm="Use the next attempt now?" {...resumes({ skipBackoff: true })}>
+        <Action key="skip" confirm={`Use the next attempt of ${name} now?`} {...resumes({ skipBackoff: true })}>
           Retry now
         </Action>
       )}
-      {isInterrupting ? (
-        <Action
-          key="abort"
-          class="danger"
-          confirm="End it without undoing its other steps?"
-          {...props("abort", "It has ended.")}
-        >
-          End without compensations
-        </Action>
-      ) : (
-        <Action
-          key="interrupt"
-          class="danger"
-          confirm="Undo its steps and end it?"
-          {...props("interrupt", "A worker will run its compensations.")}
-        >
-          Interrupt
-        </Action>
-      )}
+      <StopButton execution={execution} queue={queue} />
     </p>
   )
 }
@@ -223,7 +260,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
             ))
         }}
       />
-      {workflow.queue.mayWrite && <Buttons execution={execution} queue={workflow.queue.name} />}
+      {workflow.queue.mayWrite && <Buttons execution={execution} queue={workflow.queue} />}
       <Timeline execution={execution} workflow={workflow} />
       <Json title="Payload" value={execution.payload} />
       {outcome === "success" && <Json title="Result" value={execution.result} />}

@@ -1,8 +1,16 @@
 /** One job on the dashboard: its value, its flow, and why each attempt has failed. */
-import type { Attempt, JobAction, JobDetail, Queue } from "../src/protocol/operators/AdminResponses.ts"
+import * as Effect from "effect/Effect"
+import {
+  type Attempt,
+  type JobAction,
+  type JobDetail,
+  phaseOf,
+  type Queue
+} from "../src/protocol/operators/AdminResponses.ts"
 import { type Call } from "./client.ts"
 import { count, duration, indented, relative, time } from "./format.ts"
-import { Action, Badge, Empty, Facts, Panel, Short, Table, type Tone } from "./parts.tsx"
+import { askedToStop, madeReady } from "./outcomes.ts"
+import { Action, Badge, Empty, Facts, type Message, Panel, Short, Table, type Tone, unchanged } from "./parts.tsx"
 import { useValues, Values } from "./secrets.tsx"
 import { link } from "./route.ts"
 
@@ -24,33 +32,50 @@ export const Json = ({ title, value }: { readonly title: string; readonly value:
     </>
   )
 
-const Buttons = ({ job: { id, isSchedule, state }, queue }: { readonly job: JobDetail; readonly queue: string }) => {
-  const isDone = ["completed", "dead", "cancelled"].includes(state)
+/** `job` is the job after the action. */
+const outcomeOf = (queue: Queue, action: JobAction, job: JobDetail | null): string | Message => {
+  if (action !== "retry")
+    return job?.isCancelling ? askedToStop("the job") : action === "cancel" ? "Cancelled." : "Removed."
+  if (job?.state === "blocked")
+    return { tone: "warn", text: "The job is blocked: it waits for its group or its children." }
+  return madeReady(queue, "The job is ready.", "It starts as soon as possible.")
+}
+
+const Buttons = ({ job, queue }: { readonly job: JobDetail; readonly queue: Queue }) => {
+  const { addedMillis, id, isCancelling, isSchedule, state } = job
+  const isDone = phaseOf(state) !== "open"
+  const address = { queue: queue.name, id }
+  const name = `${isSchedule ? "schedule" : isDone ? `${state} job` : "job"} “${id}”`
   const change =
-    (action: JobAction): Call<boolean> =>
+    (action: JobAction): Call<string | Message> =>
     (admin) =>
-      admin["Admin.changeJob"]({ queue, id, action })
-  const props = (action: JobAction, done: string) => ({
+      Effect.flatMap(admin["Admin.changeJob"]({ ...address, action, seen: { state, addedMillis } }), (isChanged) =>
+        isChanged
+          ? Effect.map(admin["Admin.job"](address), (after) => outcomeOf(queue, action, after))
+          : Effect.succeed(unchanged("The job is no longer in that state."))
+      )
+  const props = (action: JobAction) => ({
+    target: [phaseOf(state), addedMillis],
     run: change(action),
-    done: (isChanged: boolean) => (isChanged ? done : "The job is no longer in that state. Nothing was changed.")
+    done: (outcome: string | Message) => outcome
   })
   return (
     <p class="buttons">
       {(isDone || state === "delayed") && (
         <Action
           class="primary"
-          confirm={state === "completed" ? "Run it a second time?" : undefined}
-          {...props("retry", "The job starts as soon as possible.")}
+          confirm={state === "completed" ? `Run the ${name} a second time?` : undefined}
+          {...props("retry")}
         >
           {isDone ? "Retry" : "Run now"}
         </Action>
       )}
-      {!isDone && !isSchedule && (
-        <Action confirm="Cancel this job?" {...props("cancel", "Cancelled.")}>
+      {!isDone && !isSchedule && !isCancelling && (
+        <Action confirm={`Cancel the ${name}?`} {...props("cancel")}>
           Cancel job
         </Action>
       )}
-      <Action class="danger" confirm="Remove it permanently?" {...props("remove", "Removed.")}>
+      <Action class="danger" confirm={`Remove the ${name} permanently?`} {...props("remove")}>
         Remove
       </Action>
     </p>
@@ -138,7 +163,7 @@ const Details = ({ job, queue }: { readonly job: JobDetail; readonly queue: Queu
         Error: job.failures.length === 0 && job.failure
       }}
     />
-    {queue.mayWrite && <Buttons job={job} queue={queue.name} />}
+    {queue.mayWrite && <Buttons job={job} queue={queue} />}
     <Failures title="Failed attempts" failures={job.failures} />
     <Json title="Value" value={job.value} />
     <Json title="Progress" value={job.progress} />

@@ -1,14 +1,14 @@
 /** The jobs of one list of a queue, the search among them, and the buttons that change all that were found. */
-import { useEffect, useRef } from "preact/hooks"
+import { useLayoutEffect, useState } from "preact/hooks"
 import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/operators/AdminResponses.ts"
+import { sizeOfList } from "../src/protocol/operators/AdminResponses.ts"
+import { BulkAction } from "./Bulk.tsx"
 import { count, some, summary } from "./format.ts"
 import { labelOf } from "./lists.ts"
-import { Action, Badge, type Column, Id, Pages, Short, Table, When } from "./parts.tsx"
+import { askedToStop, madeReady } from "./outcomes.ts"
+import { Badge, type Column, Id, Pages, Short, Table, unchanged, When } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
 import { useValues, Values } from "./secrets.tsx"
-
-export const sizeOf = ({ counts, failing }: Queue, list: JobList): number =>
-  list === "failing" ? failing : list === "planned" ? Math.max(0, counts.delayed - failing) : counts[list]
 
 export const JobPages = ({ here, next }: { readonly here: Params; readonly next: string | undefined }) => (
   <Pages
@@ -24,20 +24,23 @@ const fields = [
   ["group", "Group"]
 ] as const
 
-const SearchForm = ({ here }: { readonly here: Params }) => {
-  const form = useRef<HTMLFormElement>(null)
-  const inputs = () => [...form.current!.querySelectorAll("input")]
-  useEffect(
-    () => inputs().forEach((input, i) => (input.value = here[fields[i]![0]] ?? "")),
-    [here.value, here.name, here.error, here.group]
-  )
+const searchIn = (params: Params): JobSearch =>
+  Object.fromEntries(fields.flatMap(([name]) => (params[name] ? [[name, params[name]]] : [])))
+
+interface SearchFormProps {
+  readonly here: Params
+  readonly typed: JobSearch
+  readonly onType: (typed: JobSearch) => void
+}
+
+const SearchForm = ({ here, onType, typed }: SearchFormProps) => {
   const submit = (event: Event) => {
     event.preventDefault()
-    const given = Object.fromEntries(inputs().map(({ name, value }) => [name, value || undefined]))
+    const given = Object.fromEntries(fields.map(([name]) => [name, typed[name]]))
     go(link("jobs", { ...here, ...given, cursor: undefined }))
   }
   return (
-    <form class="search several" role="search" ref={form} onSubmit={submit}>
+    <form class="search several" role="search" onSubmit={submit}>
       {fields.map(([name, hint]) => (
         <input
           key={name}
@@ -45,6 +48,8 @@ const SearchForm = ({ here }: { readonly here: Params }) => {
           name={name}
           aria-label={hint}
           placeholder={hint}
+          value={typed[name] ?? ""}
+          onInput={({ currentTarget }) => onType(searchIn({ ...typed, [name]: currentTarget.value }))}
           autocomplete="off"
           autocapitalize="off"
         />
@@ -77,9 +82,10 @@ const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Colum
     {
       title: "value",
       class: has("failure") ? "wide extra" : "wide",
-      cell: ({ isSchedule, value }) => (
+      cell: ({ isCancelling, isSchedule, value }) => (
         <>
-          {isSchedule && <Badge>schedule</Badge>} <Short text={summary(value)} />
+          {isSchedule && <Badge>schedule</Badge>} {isCancelling && <Badge tone="warn">cancelling</Badge>}{" "}
+          <Short text={summary(value)} />
         </>
       )
     },
@@ -112,23 +118,42 @@ interface Question {
   readonly reveal: boolean
 }
 
-/** `jobs` says in words which jobs the buttons change. */
-const Buttons = ({ jobs, question }: { readonly jobs: string; readonly question: Question }) => (
+interface ButtonsProps {
+  readonly queue: Queue
+  readonly question: Question
+  /** Says in words which jobs the buttons change. */
+  readonly jobs: string
+  readonly seenAt: Jobs["seenAt"]
+  readonly disabled: boolean
+}
+
+const Buttons = ({ disabled, jobs, question, queue, seenAt }: ButtonsProps) => (
   <span class="buttons">
     {actionsOf(question.list).map((action) => {
-      const isStart = action === "retry" && question.list === "planned"
-      const [verb, past] = isStart ? ["Start", "Started"] : verbs[action]
-      const isCure = action === "retry" && (question.list === "failing" || question.list === "dead")
+      const { list, search } = question
+      const [verb, past] = action === "retry" && list === "planned" ? ["Start", "Moved up"] : verbs[action]
+      const isCure = action === "retry" && (list === "failing" || list === "dead")
+      const terms = Object.entries(search).map(([name, text]) => `${name} “${text}”`)
+      const which = `${jobs} of ${queue.name}${terms.length === 0 ? "" : ` (${labelOf(list)}, ${terms.join(", ")})`}`
+      const done = (n: number) => {
+        if (n === 0) return unchanged("No job is in that state any more, or all are schedules.")
+        if (list === "active") return askedToStop(some(n, "job"))
+        const text = `${past} ${some(n, "job")}.`
+        return action === "retry" ? madeReady(queue, text) : text
+      }
       return (
-        <Action
+        <BulkAction
           key={action}
           {...(isCure ? { class: "primary" } : action !== "retry" && { class: "danger" })}
-          confirm={`${verb} ${jobs}${action === "remove" ? " permanently" : action === "retry" ? " now" : ""}?`}
-          run={(admin) => admin["Admin.changeJobs"]({ ...question, action })}
-          done={(n) => `${past} ${some(n, "job")}.`}
+          title={`${verb} ${which}`}
+          confirm={`${verb} ${which}${action === "remove" ? " permanently" : action === "retry" ? " now" : ""}?`}
+          target={question}
+          disabled={disabled}
+          run={(bulkId) => (admin) => admin["Admin.changeJobs"]({ ...question, action, bulkId, seenAt })}
+          done={done}
         >
           {verb} all
-        </Action>
+        </BulkAction>
       )
     })}
   </span>
@@ -143,29 +168,41 @@ export const FoundJobs = ({
   readonly list: JobList
   readonly here: Params
 }) => {
-  const search: JobSearch = Object.fromEntries(fields.flatMap(([name]) => (here[name] ? [[name, here[name]]] : [])))
+  const search = searchIn(here)
+  const [typed, setTyped] = useState(search)
+  useLayoutEffect(() => setTyped(search), [JSON.stringify(search)])
+  const isSubmitted = JSON.stringify(typed) === JSON.stringify(search)
   const isSearch = Object.keys(search).length > 0
   const page = { queue: queue.name, list, search, cursor: here.cursor }
   // A search may have to read every job of the list.
   const result = useValues(page, (admin, asked) => admin["Admin.jobs"](asked), isSearch ? "10 minutes" : undefined)
   // The buttons must change the jobs that are shown, and a search finds more while it looks into secrets.
   const question = { queue: queue.name, list, search, reveal: result.isRevealed }
-  const inWords = ({ found }: Jobs): string => {
-    if (!isSearch) return some(sizeOf(queue, list), `${labelOf(list)} job`)
+  const inWords = ({ found, size }: Jobs): string => {
+    if (!isSearch) return some(size!, `${labelOf(list)} job`)
     if (found === undefined) return "all matching jobs"
     return found.hasMore ? `more than ${count(found.count)} matching jobs` : some(found.count, "matching job")
   }
   return (
     <>
-      {(isSearch || sizeOf(queue, list) > 0) && <SearchForm here={here} />}
+      {(isSearch || !isSubmitted || sizeOfList(queue, list) > 0) && (
+        <SearchForm here={here} typed={typed} onType={setTyped} />
+      )}
       <Values result={result}>
         {(found) => (
           <>
             {found.jobs.length > 0 && (
-              // A question that is open must not outlast its search.
-              <div class="found" key={JSON.stringify(question)}>
-                <span class="muted">{inWords(found)}</span>
-                {queue.mayWrite && <Buttons jobs={inWords(found)} question={question} />}
+              <div class="found">
+                <span class="muted">{isSubmitted ? inWords(found) : "Press Find to apply the search."}</span>
+                {queue.mayWrite && (
+                  <Buttons
+                    queue={queue}
+                    jobs={inWords(found)}
+                    question={question}
+                    seenAt={found.seenAt}
+                    disabled={!isSubmitted}
+                  />
+                )}
               </div>
             )}
             <Table

@@ -1,22 +1,20 @@
 /** The view "Jobs" of the dashboard: all queues, and the jobs and schedules of one. */
 import { useState } from "preact/hooks"
 import { otherNames } from "@weft/domain/core/reports/Stats"
-import { JobList, type Queue, type Status } from "../src/protocol/operators/AdminResponses.ts"
+import { JobList, type Queue, sizeOfList, type Status } from "../src/protocol/operators/AdminResponses.ts"
 import type { NameStats, Stats } from "../src/protocol/operators/ReportResponses.ts"
-import { count, duration, summary, time } from "./format.ts"
+import { count, duration, summary } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
-import { FoundJobs, JobPages, sizeOf } from "./JobSearch.tsx"
-import { labelOf } from "./lists.ts"
+import { FoundJobs, JobPages } from "./JobSearch.tsx"
+import { holdOf, labelOf } from "./lists.ts"
 import { Named } from "./Named.tsx"
 import { Action, Badge, Card, type Column, Empty, Heading, Id, Short, Table, Tabs, When } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
 import { useValues, Values } from "./secrets.tsx"
 
-export const Controls = ({ queue: { heldUntilMillis = 0, isPaused } }: { readonly queue: Queue }) =>
-  isPaused || heldUntilMillis > 0 ? (
-    <Badge tone="warn">{isPaused ? "paused" : `on hold until ${time(new Date(heldUntilMillis))}`}</Badge>
-  ) : null
+export const Controls = ({ queue }: { readonly queue: Queue }) =>
+  holdOf(queue) === undefined ? null : <Badge tone="warn">{holdOf(queue)}</Badge>
 
 export const troubleOf = ({ counts, failing }: Queue): number => counts.dead + failing
 
@@ -38,10 +36,12 @@ export const Queues = ({
     class: `number ${more}`,
     cell: (queue) => (
       <a
-        class={sizeOf(queue, state) === 0 ? "muted" : state === "dead" || state === "failing" ? "bad strong" : "plain"}
+        class={
+          sizeOfList(queue, state) === 0 ? "muted" : state === "dead" || state === "failing" ? "bad strong" : "plain"
+        }
         href={link("jobs", { queue: queue.name, state })}
       >
-        {count(sizeOf(queue, state))}
+        {count(sizeOfList(queue, state))}
       </a>
     )
   })
@@ -149,8 +149,8 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
   })
   const tabs = JobList.literals.map((each) => ({
     ...tab(each),
-    count: count(sizeOf(queue, each)),
-    tone: (each === "dead" || each === "failing") && sizeOf(queue, each) > 0 ? ("bad" as const) : undefined
+    count: count(sizeOfList(queue, each)),
+    tone: (each === "dead" || each === "failing") && sizeOfList(queue, each) > 0 ? ("bad" as const) : undefined
   }))
   return (
     <>

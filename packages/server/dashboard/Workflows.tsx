@@ -1,9 +1,19 @@
 /** The view "Workflows" of the dashboard: all workflows, and the executions of one. */
 import { useState } from "preact/hooks"
-import { type Execution, ExecutionState, type Status, type Workflow } from "../src/protocol/operators/AdminResponses.ts"
+import {
+  type Execution,
+  ExecutionState,
+  type Moment,
+  type Queue,
+  type Status,
+  type Workflow
+} from "../src/protocol/operators/AdminResponses.ts"
+import { BulkAction } from "./Bulk.tsx"
 import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"
 import { count, some, summary } from "./format.ts"
 import { Controls } from "./Jobs.tsx"
+import { holdOf } from "./lists.ts"
+import { madeReady } from "./outcomes.ts"
 import { Action, Card, type Column, Empty, Heading, Id, Pages, Short, Table, Tabs, When } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
 import { useValues, Values } from "./secrets.tsx"
@@ -62,32 +72,61 @@ export const AllWorkflows = ({ workflows }: Pick<Status, "workflows">) => {
   )
 }
 
-const Buttons = ({ workflow: { counts, queue: controls } }: { readonly workflow: Workflow }) => {
-  const { heldUntilMillis = 0, isPaused, name: queue } = controls
-  const action = isPaused || heldUntilMillis > 0 ? "resume" : "pause"
+interface BulkProps {
+  readonly workflow: Workflow
+  readonly seenAt: Moment | undefined
+  readonly disabled: boolean
+}
+
+const ResumeFailed = ({ disabled, seenAt, workflow: { counts, name, queue } }: BulkProps) => {
+  const title = `Resume ${some(counts.failed, "failed execution")} of ${name}`
   return (
-    <>
-      {counts.failed > 0 && (
-        <Action
-          class="primary"
-          confirm={`Resume ${some(counts.failed, "failed execution")}?`}
-          run={(admin) => admin["Admin.resumeFailed"]({ queue })}
-          done={(n) =>
-            `Resumed ${some(n, "execution")}. ${n < counts.failed ? "Open each of the others, and choose its step." : "They start within the limits of the workflow."}`
-          }
-        >
-          Resume all failed
-        </Action>
-      )}
-      <Action
-        key="controls"
-        target={action}
-        run={(admin) => admin["Admin.changeQueue"]({ queue, action })}
-        done={() => (action === "pause" ? "Paused. Active runs continue." : "Unpaused.")}
-      >
-        {action === "pause" ? "Pause" : "Unpause"}
-      </Action>
-    </>
+    <BulkAction
+      class="primary"
+      title={title}
+      confirm={`${title}?`}
+      target={name}
+      disabled={disabled}
+      run={(bulkId) => (admin) => admin["Admin.resumeFailed"]({ queue: queue.name, bulkId, seenAt })}
+      done={(n) =>
+        n < counts.failed
+          ? madeReady(queue, `Resumed ${some(n, "execution")}. Open each of the others, and choose its step.`)
+          : madeReady(queue, `Resumed ${some(n, "execution")}.`, "They start within the limits of the workflow.")
+      }
+    >
+      Resume all failed
+    </BulkAction>
+  )
+}
+
+const InterruptKey = ({
+  disabled,
+  openKey: key,
+  seenAt,
+  workflow: { name, queue }
+}: BulkProps & { readonly openKey: string }) => (
+  <BulkAction
+    class="danger"
+    title={`Interrupt the key “${key}” of ${name}`}
+    confirm={`Undo and end all executions with the key “${key}”?`}
+    disabled={disabled}
+    run={(bulkId) => (admin) => admin["Admin.interruptKey"]({ queue: queue.name, key, bulkId, seenAt })}
+    done={(n) => madeReady(queue, `Interrupted ${some(n, "execution")}.`)}
+  >
+    Interrupt all of this key
+  </BulkAction>
+)
+
+const PauseButton = ({ queue }: { readonly queue: Queue }) => {
+  const action = holdOf(queue) === undefined ? "pause" : "resume"
+  return (
+    <Action
+      target={action}
+      run={(admin) => admin["Admin.changeQueue"]({ queue: queue.name, action })}
+      done={() => (action === "pause" ? "Paused. Active runs continue." : "Unpaused.")}
+    >
+      {action === "pause" ? "Pause" : "Unpause"}
+    </Action>
   )
 }
 
@@ -123,14 +162,25 @@ const columnsOf = (state: ExecutionState | "any"): ReadonlyArray<Column<Executio
   ]
 }
 
-const Executions = ({ here, queue, state }: { queue: string; state: ExecutionState; here: Params }) => {
+const Executions = ({
+  disabled,
+  here,
+  state,
+  workflow
+}: Omit<BulkProps, "seenAt"> & { state: ExecutionState; here: Params }) => {
+  const { mayWrite, name: queue } = workflow.queue
   const { cursor, key } = here
   const result = useValues({ queue, state, key, cursor }, (admin, question) => admin["Admin.executions"](question))
   const at = (params: Params) => link("workflows", { ...here, ...params })
   return (
     <Values result={result}>
-      {({ next, rows }) => (
+      {({ next, rows, seenAt }) => (
         <>
+          {mayWrite && key !== undefined && rows.length > 0 && (
+            <div class="toolbar">
+              <InterruptKey workflow={workflow} openKey={key} seenAt={seenAt} disabled={disabled} />
+            </div>
+          )}
           <Table
             rows={rows}
             columns={columnsOf(key === undefined ? state : "any")}
@@ -151,18 +201,26 @@ const Executions = ({ here, queue, state }: { queue: string; state: ExecutionSta
   )
 }
 
-const Search = ({ here }: { readonly here: Params }) => (
+const Search = ({ here, onType, typed }: { here: Params; typed: string; onType: (typed: string) => void }) => (
   <form
     class="search"
     role="search"
     onSubmit={(event) => {
       event.preventDefault()
-      const text = event.currentTarget.querySelector("input")!.value.trim()
+      const text = typed.trim()
+      onType("")
       const isOfKey = event.submitter?.getAttribute("name") === "key"
       go(link("workflows", isOfKey ? { ...here, key: text, cursor: undefined } : { ...here, execution: text }))
     }}
   >
-    <input type="search" required aria-label="Idempotency key or id" placeholder="Idempotency key or id" />
+    <input
+      type="search"
+      required
+      aria-label="Idempotency key or id"
+      placeholder="Idempotency key or id"
+      value={typed}
+      onInput={({ currentTarget }) => onType(currentTarget.value)}
+    />
     <button type="submit">Find</button>
     <button type="submit" name="key">
       List by open key
@@ -170,18 +228,7 @@ const Search = ({ here }: { readonly here: Params }) => (
   </form>
 )
 
-const InterruptKey = ({ openKey: key, queue }: { readonly openKey: string; readonly queue: string }) => (
-  <Action
-    class="danger"
-    confirm={`Undo and end all executions with the key “${key}”?`}
-    run={(admin) => admin["Admin.interruptKey"]({ queue, key })}
-    done={(n) => `Interrupted ${some(n, "execution")}.`}
-  >
-    Interrupt all of this key
-  </Action>
-)
-
-const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readonly params: Params }) => {
+const OneWorkflow = ({ params, seenAt, workflow }: Omit<BulkProps, "disabled"> & { readonly params: Params }) => {
   const { counts, errors, name, queue } = workflow
   // Chosen once, so that the list does not change under the reader's eyes.
   const [first] = useState(
@@ -189,6 +236,9 @@ const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readon
   )
   const state = ExecutionState.literals.find((each) => each === params.state) ?? first ?? "ended"
   const here = { ...params, state, execution: undefined }
+  const [typed, setTyped] = useState("")
+  // A text in the search would look as if it narrowed these actions.
+  const bulk = { workflow, disabled: typed !== "" }
   const tabs = ExecutionState.literals.map((each) => ({
     title: each,
     to: link("workflows", { queue: queue.name, state: each }),
@@ -202,15 +252,13 @@ const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readon
         title={params.key === undefined ? name : `${name}: key “${params.key}”`}
         note={<Controls queue={queue} />}
       >
-        {queue.mayWrite && params.key !== undefined && (
-          <InterruptKey key={params.key} openKey={params.key} queue={queue.name} />
-        )}
-        {queue.mayWrite && <Buttons workflow={workflow} />}
+        {queue.mayWrite && params.key === undefined && counts.failed > 0 && <ResumeFailed {...bulk} seenAt={seenAt} />}
+        {queue.mayWrite && <PauseButton queue={queue} />}
       </Heading>
       <Card>
         <Tabs tabs={tabs} />
-        <Search here={here} />
-        <Executions queue={queue.name} state={state} here={here} />
+        <Search here={here} typed={typed} onType={setTyped} />
+        <Executions {...bulk} state={state} here={here} />
       </Card>
       {params.execution !== undefined && (
         <ExecutionPanel
@@ -224,7 +272,13 @@ const OneWorkflow = ({ params, workflow }: { readonly workflow: Workflow; readon
   )
 }
 
-export const Workflows = ({ params, status: { workflows } }: { readonly status: Status; readonly params: Params }) => {
+export const Workflows = ({
+  params,
+  status: { seenAt, workflows }
+}: {
+  readonly status: Status
+  readonly params: Params
+}) => {
   if (params.queue === undefined) {
     return (
       <>
@@ -237,5 +291,5 @@ export const Workflows = ({ params, status: { workflows } }: { readonly status: 
   }
   const workflow = workflows.find(({ queue }) => queue.name === params.queue)
   if (workflow === undefined) return <Empty>There is no workflow “{params.queue}” that you can read.</Empty>
-  return <OneWorkflow key={params.queue} workflow={workflow} params={params} />
+  return <OneWorkflow key={params.queue} workflow={workflow} seenAt={seenAt} params={params} />
 }

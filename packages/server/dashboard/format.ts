@@ -120,3 +120,12 @@ export const summary = (json: unknown): string =>
         .map(([name, field]) => `${name}: ${text(field)}`)
         .join(", ")
     : text(json)
+
+/** A question has room for this many characters of a value. */
+const maxQuoted = 120
+
+/** Names a value in a question or a notice. */
+export const quoted = (whole: string): string => {
+  const name = shortIds(whole)
+  return `“${name.length > maxQuoted ? `${name.slice(0, maxQuoted)}…` : name}”`
+}

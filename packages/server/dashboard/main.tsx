@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import { type ComponentChildren, render } from "preact"
 import type { Status } from "../src/protocol/operators/AdminResponses.ts"
+import { BulkRuns } from "./Bulk.tsx"
 import { usePoll } from "./client.ts"
 import { Conflicts } from "./Conflicts.tsx"
 import { Data } from "./Data.tsx"
@@ -128,6 +129,7 @@ const App = () => {
           <Content status={status} {...route} />
         )}
       </main>
+      <BulkRuns />
       <Notice />
     </>
   )

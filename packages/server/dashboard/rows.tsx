@@ -9,6 +9,8 @@ const columnsIn = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): Readonl
   (group === "fields" ? fieldOrder(rows) : [...new Set(rows.flatMap((row) => Object.keys(row.cells)))]).map((title) => {
     const valueIn = (row: Row) => (Object.hasOwn(row[group], title) ? row[group][title] : undefined)
     const isNumber = title !== "key" && rows.every((row) => ["number", "undefined"].includes(typeof valueIn(row)))
+    if (group === "cells" && title === "error")
+      return { title, class: "wide error", cell: (row) => <span class="bad">{text(valueIn(row))}</span> }
     return {
       title,
       class: isNumber ? "number stored" : "value stored",

@@ -71,12 +71,18 @@ export const withDates = (shape: Shape | undefined, json: Schema.Json): Schema.J
     : { ...json, ...Object.fromEntries(times.map((name) => [name, dateOf(Number(json[name]))])) }
 }
 
+/** With `isWhole`, the rows of a collection have their values uncut. */
+export interface Cut {
+  readonly isWhole?: boolean
+}
+
 /** Returns a function that makes the columns of a value, or of the reason why it can't be read. */
-export const fieldsBy = (entry: Catalog.Entry) => {
+export const fieldsBy = (entry: Catalog.Entry & Cut) => {
   const times = timeFieldsOf(entry)
   return (value: Result.Result<unknown, StoreError>): Row["fields"] => {
     if (Result.isFailure(value)) return { unreadable: value.failure.reason.message }
     const json = entry.toJson(value.success)
+    if (entry.isWhole === true) return { value: withDates(shapeOf(entry), json) }
     const fields = isRecord(json) && !("$weft" in json) ? Object.entries(json) : []
     if (fields.length === 0 || fields.length > maxColumns) return { value: cellOf(json, isTime(shapeOf(entry))) }
     return Object.fromEntries(fields.map(([name, field]) => [name, cellOf(field, times.includes(name))]))

@@ -17,10 +17,10 @@ import {
   type Rows,
   type Section as Summary
 } from "../protocol/operators/AdminResponses.ts"
-import { truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
+import { type Cut, truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { listEntries } from "./mapOrders.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
-import { holdersOf, type Listed, withHolders, type Work, type WorkOfSpace, workOfQueue } from "./work.ts"
+import { holdersOf, type Listed, waitingIn, withHolders, type Work, type WorkOfSpace, workOfQueue } from "./work.ts"
 
 export interface Query {
   /** The `next` cursor of the previous page. */
@@ -250,8 +250,13 @@ const fieldToJson = (value: unknown): Schema.Json =>
     ? value
     : String(value)
 
-export const spaceSections = (name: string, space: WorkOfSpace, holders: typeof holdersOf): ReadonlyArray<Section> => {
-  const fields = (tuple: unknown) => ({ tuple: truncateJson(space.toJson(tuple)) })
+export const spaceSections = (
+  name: string,
+  space: WorkOfSpace & Cut,
+  holders: typeof holdersOf
+): ReadonlyArray<Section> => {
+  const fields = (tuple: unknown) =>
+    space.isWhole === true ? { value: space.toJson(tuple) } : { tuple: truncateJson(space.toJson(tuple)) }
   const available = Effect.map(space.available(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields))))
   const takers = Effect.map(SpaceStatus.takersOf(name), (found) =>
     firstPageOnly(
@@ -275,8 +280,8 @@ const queueSections = (
   holders: typeof holdersOf
 ): ReadonlyArray<Section> => {
   const queue = entry.handle
-  const waiting = Effect.map(queue.values({ limit: limit + 1 }), (found) =>
-    firstPageOnly(found.map((each, i) => ({ id: String(i), cells: { position: i + 1 }, fields: fields(each) })))
+  const waiting = Effect.map(waitingIn(entry, limit + 1), (found) =>
+    firstPageOnly(found.map((each, i) => ({ ...rowBy(fields)(each), cells: { position: i + 1 } })))
   )
   return [
     { name: "waiting", count: queue.size, rows: () => waiting },

@@ -5,13 +5,14 @@
  * user may read, such as locks and reports, come from the server's own store (`asServer`), and are filtered here.
  */
 import * as Effect from "effect/Effect"
+import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import type * as Rpc from "effect/rpc/Rpc"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Stream from "effect/Stream"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
-import { InspectCollections } from "@weft/domain/internal"
+import { InspectCollections, InspectJobs, storeNow } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Identity } from "../auth/Authenticator.ts"
@@ -19,8 +20,10 @@ import { noPermissions } from "../auth/needs.ts"
 import { permissions } from "../auth/Permissions.ts"
 import { healthOf } from "../monitoring/health.ts"
 import { AdminRpcs, maxRows, pageRows } from "../protocol/operators/AdminRpcs.ts"
+import { type BulkRuns, makeBulkRuns } from "./bulkRuns.ts"
+import type { Cut } from "./columns.ts"
 import { sectionsOf, spaceSections } from "./contents.ts"
-import { jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
+import { changeJob, jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { filterOf } from "./jobSearch.ts"
 import { loadOf } from "./load.ts"
 import { watchWorkers } from "./lostWorkers.ts"
@@ -32,19 +35,36 @@ import { clients, endSession, lockRequests, processNames } from "./processes.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
 import { collectionOf, makeAdminReads, statusOf, subscriptionsOf } from "./status.ts"
-import { mayRead, mayWrite, ofKind, open, type Read, requireAccess, type Viewer, withoutPatterns } from "./Viewer.ts"
+import {
+  type EntryOf,
+  mayRead,
+  mayWrite,
+  ofKind,
+  open,
+  type Read,
+  requireAccess,
+  type Viewer,
+  withoutPatterns
+} from "./Viewer.ts"
 import { holdersOf, workOfSpace } from "./work.ts"
-import { changeExecution, executionDetail, pageOf, shortened } from "./workflows.ts"
+import { changeExecution, executionDetail, hasStartedAt, pageOf, shortened } from "./workflows.ts"
 import { watchWrites } from "./writeProblems.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
 /** Makes the state that the handlers of all users share. The context has the server's own store. */
 export const makeShared = Effect.gen(function* () {
-  const store = yield* Store
+  const [store, backend] = [yield* Store, yield* Backend]
   // `Object.assign` keeps the type's name `AdminReads`. After a spread, the build would have to write the types of its
   // fields into the declaration file, which it can't.
   return Object.assign(yield* makeAdminReads, {
-    storeName: (yield* Backend).capabilities.name,
+    storeName: backend.capabilities.name,
+    now: Effect.all({
+      millis: storeNow(backend),
+      version: Effect.map(
+        Effect.suspend(() => backend.read({ keys: [], ranges: [] })),
+        ({ version }) => version
+      )
+    }),
     storeProblems: Effect.map(yield* healthOf(yield* watchWrites), ({ problems }) => problems),
     lostWorkers: Effect.provideService(yield* watchWorkers, Store, store),
     samples: yield* sampleEachSecond(yield* overviewOf(yield* loadOf))
@@ -52,6 +72,10 @@ export const makeShared = Effect.gen(function* () {
 })
 
 type Shared = Effect.Success<typeof makeShared>
+
+/** Adds `seenAt` to a response. It comes first, so the response counts all that a bulk action with it can change. */
+const dated = <A extends object>({ now }: Shared, read: Read<A>) =>
+  Effect.zipWith(now, read, (seenAt, found) => ({ ...found, seenAt }))
 
 const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const { asServer, lostWorkers, storeName, storeProblems } = shared
@@ -79,14 +103,15 @@ const sectionOf = Effect.fnUntraced(function* (
   { asServer }: Shared,
   viewer: Viewer,
   { collection, section }: { readonly collection: string; readonly section: string },
-  access: "read" | "write"
+  access: "read" | "write",
+  cut: Cut = {}
 ) {
   yield* requireAccess(viewer, collection, access)
   const holders: typeof holdersOf = (keys) => asServer(holdersOf(keys))
   const space = yield* withoutPatterns(workOfSpace(collection))
   const sections = space
-    ? spaceSections(collection, space, holders)
-    : sectionsOf(yield* open(viewer, collection, access), holders)
+    ? spaceSections(collection, { ...space, ...cut }, holders)
+    : sectionsOf({ ...(yield* open(viewer, collection, access)), ...cut }, holders)
   return (
     sections.find(({ name }) => name === section) ??
     (yield* invalidInput(`${JSON.stringify(collection)} has no section called ${JSON.stringify(section)}`))
@@ -111,23 +136,70 @@ const workflowOf = Effect.fnUntraced(function* ({ asServer }: Shared, { name }: 
 
 type Payload<Tag extends string> = Rpc.Payload<Rpc.ExtractTag<RpcGroup.Rpcs<typeof AdminRpcs>, Tag>>
 
-const workflowHandlers = ({ asServer }: Shared, open: (queue: string, access?: "write") => Read<Workflows.Found>) => ({
+const jobHandlers = (
+  shared: Shared,
+  bulk: BulkRuns,
+  open: (queue: string, access?: "write") => Read<EntryOf<"DJobs">>
+) => {
+  const withNames = (queue: string) => Effect.all([open(queue), shared.asServer(processNames)])
+  const deaths: typeof InspectJobs.deaths = (refs) => shared.asServer(InspectJobs.deaths(refs))
+  return {
+    "Admin.jobs": ({ queue, reveal, ...page }: Payload<"Admin.jobs">) =>
+      Effect.flatMap(withNames(queue), ([found, nameOf]) => dated(shared, jobsIn(found, page, nameOf))).pipe(
+        revealIf(reveal)
+      ),
+    "Admin.job": ({ id, queue, reveal }: Payload<"Admin.job">) =>
+      Effect.flatMap(withNames(queue), ([found, nameOf]) => jobDetail(found, id, nameOf, deaths)).pipe(
+        revealIf(reveal)
+      ),
+    "Admin.schedules": ({ cursor, queue, reveal }: Payload<"Admin.schedules">) =>
+      Effect.flatMap(open(queue), (found) => schedulesOf(found, cursor)).pipe(revealIf(reveal)),
+    "Admin.changeJob": ({ action, id, queue, seen }: Payload<"Admin.changeJob">) =>
+      Effect.flatMap(open(queue, "write"), (found) => changeJob(found, id, action, seen)),
+    "Admin.changeQueue": ({ action, queue }: Payload<"Admin.changeQueue">) =>
+      Effect.flatMap(open(queue, "write"), ({ handle }) => Effect.asVoid(handle[action])),
+    "Admin.changeJobs": ({ action, list, queue, reveal, search, ...request }: Payload<"Admin.changeJobs">) =>
+      Effect.gen(function* () {
+        const found = yield* open(queue, "write")
+        const filter = yield* filterOf(found, { list, search })
+        return yield* bulk.run(request, (report) =>
+          found.handle[`${action}All`](filter, { onProgress: ({ changed }) => Effect.sync(() => report(changed)) })
+        )
+      }).pipe(revealIf(reveal))
+  }
+}
+
+const workflowHandlers = (
+  shared: Shared,
+  bulk: BulkRuns,
+  open: (queue: string, access?: "write") => Read<Workflows.Found>
+) => ({
   "Admin.executions": ({ cursor, key, queue, reveal, state }: Payload<"Admin.executions">) =>
-    Effect.flatMap(open(queue), (found) => pageOf(found, key === undefined ? { state } : { key }, cursor)).pipe(
-      revealIf(reveal)
-    ),
+    Effect.flatMap(open(queue), (found) =>
+      dated(shared, pageOf(found, key === undefined ? { state } : { key }, cursor))
+    ).pipe(revealIf(reveal)),
   "Admin.execution": ({ id, queue, reveal }: Payload<"Admin.execution">) =>
-    Effect.flatMap(Effect.all([open(queue), asServer(processNames)]), ([found, nameOf]) =>
+    Effect.flatMap(Effect.all([open(queue), shared.asServer(processNames)]), ([found, nameOf]) =>
       Effect.map(executionDetail(found, id, nameOf), shortened)
     ).pipe(revealIf(reveal)),
-  "Admin.changeExecution": ({ action, id, queue, ...request }: Payload<"Admin.changeExecution">) =>
-    Effect.flatMap(open(queue, "write"), (found) => changeExecution(found, id, action, request)),
-  "Admin.resumeFailed": ({ queue }: Payload<"Admin.resumeFailed">) =>
+  "Admin.changeExecution": Effect.fnUntraced(function* ({
+    action,
+    id,
+    queue,
+    startedMillis,
+    ...request
+  }: Payload<"Admin.changeExecution">) {
+    const found = yield* open(queue, "write")
+    return (yield* hasStartedAt(found, id, startedMillis)) && (yield* changeExecution(found, id, action, request))
+  }),
+  "Admin.resumeFailed": ({ queue, ...request }: Payload<"Admin.resumeFailed">) =>
     Effect.flatMap(open(queue, "write"), (found) =>
-      Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed)
+      bulk.run(request, () => Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed))
     ),
-  "Admin.interruptKey": ({ key, queue }: Payload<"Admin.interruptKey">) =>
-    Effect.flatMap(open(queue, "write"), (found) => Effect.map(Workflows.interruptKey(found, key), (ids) => ids.length))
+  "Admin.interruptKey": ({ key, queue, ...request }: Payload<"Admin.interruptKey">) =>
+    Effect.flatMap(open(queue, "write"), (found) =>
+      bulk.run(request, () => Effect.map(Workflows.interruptKey(found, key), (ids) => ids.length))
+    )
 })
 
 /**
@@ -151,17 +223,17 @@ const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onl
     )
 })
 
-const sectionChanges = (shared: Shared, viewer: Read<Viewer>) => ({
+const sectionChanges = (shared: Shared, bulk: BulkRuns, viewer: Read<Viewer>) => ({
   "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section }: Payload<"Admin.change">) {
     const change = (yield* sectionOf(shared, yield* viewer, { collection, section }, "write"))[action]
     return yield* (
       change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
     )
   }),
-  "Admin.retryDelayed": Effect.fnUntraced(function* ({ collection }: Payload<"Admin.retryDelayed">) {
+  "Admin.retryDelayed": Effect.fnUntraced(function* ({ collection, ...request }: Payload<"Admin.retryDelayed">) {
     // Only queues and tuple spaces have this section.
     const { retryDelayed } = yield* sectionOf(shared, yield* viewer, { collection, section: "delayed" }, "write")
-    return yield* retryDelayed!
+    return yield* bulk.run(request, () => retryDelayed!)
   })
 })
 
@@ -174,7 +246,10 @@ interface Settings {
  * Makes the handlers for one user, or for an administrator if `identity` is `undefined`. The permissions are read for
  * each call, so revoking one takes effect immediately.
  */
-export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isReadOnly }: Settings) => {
+export const handlersFor = (shared: Shared, identity: Identity, settings: Settings) =>
+  Layer.unwrap(Effect.map(makeBulkRuns, (bulk) => handlersWith(shared, bulk, identity, settings)))
+
+const handlersWith = (shared: Shared, bulk: BulkRuns, identity: Identity, { hasLogin, isReadOnly }: Settings) => {
   const { asServer, samples } = shared
   const viewer: Read<Viewer> =
     identity === undefined
@@ -187,40 +262,36 @@ export const handlersFor = (shared: Shared, identity: Identity, { hasLogin, isRe
     Effect.flatMap(viewer, (v) => open(v, name, access))
   const jobs = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DJobs"))
   const map = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DMap"))
-  const withNames = (name: string) => Effect.all([jobs(name), asServer(processNames)])
   const workflow = (name: string, access?: "write") =>
     Effect.flatMap(jobs(name, access), (it) => workflowOf(shared, it))
   const onlyAdministrators =
     identity === undefined ? Effect.void : Effect.fail(denied("Only administrators may see the load of the store"))
   return AdminRpcs.toLayer({
     "Admin.status": () =>
-      Effect.flatMap(viewer, (v) => status(shared, v)).pipe(Effect.map((found) => ({ ...found, hasLogin }))),
+      Effect.flatMap(viewer, (v) => dated(shared, status(shared, v))).pipe(
+        Effect.map((found) => ({ ...found, hasLogin }))
+      ),
     ...reportHandlers(shared, viewer, onlyAdministrators),
-    "Admin.jobs": ({ queue, reveal, ...page }) =>
-      Effect.flatMap(withNames(queue), ([found, nameOf]) => jobsIn(found, page, nameOf)).pipe(revealIf(reveal)),
-    "Admin.job": ({ id, queue, reveal }) =>
-      Effect.flatMap(withNames(queue), ([found, nameOf]) => jobDetail(found, id, nameOf)).pipe(revealIf(reveal)),
-    "Admin.schedules": ({ cursor, queue, reveal }) =>
-      Effect.flatMap(jobs(queue), (found) => schedulesOf(found, cursor)).pipe(revealIf(reveal)),
-    "Admin.changeJob": ({ action, id, queue }) =>
-      Effect.flatMap(jobs(queue, "write"), ({ handle }) => handle[action](id)),
-    "Admin.changeQueue": ({ action, queue }) =>
-      Effect.flatMap(jobs(queue, "write"), ({ handle }) => Effect.asVoid(handle[action])),
-    "Admin.changeJobs": ({ action, queue, reveal, ...which }) =>
-      Effect.flatMap(jobs(queue, "write"), (found) =>
-        Effect.flatMap(filterOf(found, which), (filter) => found.handle[`${action}All`](filter))
-      ).pipe(revealIf(reveal)),
-    ...workflowHandlers(shared, workflow),
+    ...jobHandlers(shared, bulk, jobs),
+    "Admin.progress": ({ bulkId }) => Effect.sync(() => bulk.progressOf(bulkId)),
+    ...workflowHandlers(shared, bulk, workflow),
     "Admin.collections": ({ names }) => Effect.flatMap(viewer, (v) => collectionsOf(v, names)),
     "Admin.rows": ({ collection, section, reveal, ...query }) =>
       viewer.pipe(
         Effect.flatMap((v) => sectionOf(shared, v, { collection, section }, "read")),
-        Effect.flatMap(({ rows }) => rows(query)),
+        Effect.flatMap(({ rows }) => dated(shared, rows(query))),
+        revealIf(reveal)
+      ),
+    "Admin.row": ({ cursor, id, reveal, search, ...address }) =>
+      viewer.pipe(
+        Effect.flatMap((v) => sectionOf(shared, v, address, "read", { isWhole: true })),
+        Effect.flatMap(({ rows }) => rows({ cursor, search })),
+        Effect.map(({ rows }) => rows.find((row) => row.id === id) ?? null),
         revealIf(reveal)
       ),
     "Admin.searchEntries": ({ collection, cursor, reveal, text }) =>
       Effect.flatMap(map(collection), (found) => searchStepOf(found, text, cursor)).pipe(revealIf(reveal)),
-    ...sectionChanges(shared, viewer),
+    ...sectionChanges(shared, bulk, viewer),
     "Admin.entry": Effect.fnUntraced(function* ({ collection, id, reveal }) {
       const entry = yield* Effect.flatMap(map(collection), (found) => entryOf(found, id)).pipe(revealIf(reveal))
       return entry === null || mayWrite(yield* viewer, collection)

@@ -2,6 +2,7 @@
  * Reads job queues, their jobs and their schedules for the dashboard (`handlers.ts`) and for `weft job`. Each call
  * reads one page, however many jobs there are.
  */
+import * as Arr from "effect/Array"
 import * as Cron from "effect/Cron"
 import * as DateTime from "effect/DateTime"
 import * as Duration from "effect/Duration"
@@ -14,7 +15,7 @@ import { InspectCollections, InspectJobs, storedCron, toJsonBy } from "@weft/dom
 import { JobSchemas } from "@weft/domain/internal/client"
 import * as Tx from "@weft/domain/Tx"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
-import { maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
+import { maxRows, pageRows, phaseOf, sizeOfList } from "../protocol/operators/AdminResponses.ts"
 import { truncateJson, fromId } from "./columns.ts"
 import { filterOf, hasSearch, type JobSelection } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
@@ -35,7 +36,7 @@ export const summaryOf = (viewer: Viewer, { name }: { readonly name: string }): 
 
 const rowOf = ({ toJson }: Queue, job: DJobs.Job<unknown>, nameOf: NameOf): Responses.Job => ({
   ...Struct.pick(job, ["id", "state", "attempts", "failure", "addedMillis", "readyMillis"]),
-  ...Struct.pick(job, ["startedMillis", "finishedMillis"]),
+  ...Struct.pick(job, ["startedMillis", "finishedMillis", "isCancelling"]),
   value: Option.match(job.value, {
     onNone: () => "(only a newer version of the application can read it)",
     // A search also lists the jobs that it can't rule out (`olderEntries.ts`).
@@ -131,7 +132,8 @@ export const jobsIn = Effect.fnUntraced(function* (
     ? failingPage(queue, cursor)
     : matchingPage(queue, selection, cursor)
   const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: truncateJson(row.value) }))
-  return { ...page, jobs: rows } satisfies Responses.Jobs
+  const size = sizeOfList(yield* InspectJobs.summary(queue.name), selection.list)
+  return { ...page, jobs: rows, size } satisfies Responses.Jobs
 })
 
 export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameOf): ReadonlyArray<Responses.Attempt> =>
@@ -139,8 +141,31 @@ export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameO
     .toReversed()
     .map(({ error: _, session, worker, ...attempt }) => ({ ...attempt, worker: worker ?? nameOf(session) }))
 
-/** Returns a job with its failed attempts and its flow, all from one snapshot. */
-export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, nameOf: NameOf) {
+type Child = Responses.JobDetail["children"][number]
+
+/** How many children one read looks up. */
+const childrenPerRead = 200
+
+/** A parent has a dead child as "pending" while it waits for its retry. Only the child's own queue knows better. */
+const withDeaths = Effect.fnUntraced(function* (children: ReadonlyArray<Child>, deaths: typeof InspectJobs.deaths) {
+  const pending = children.filter(({ state }) => state === "pending")
+  const found = (yield* Effect.forEach(Arr.chunksOf(pending, childrenPerRead), (some) => deaths(some))).flat()
+  const deathOf = new Map(Arr.zip(pending, found))
+  return children.map((child): Child => {
+    const death = deathOf.get(child)
+    return death === undefined ? child : { ...child, ...death, state: "dead" }
+  })
+})
+
+const rankOf = ({ state }: Child): number => (state === "dead" ? 0 : state === "completed" ? 2 : 1)
+
+/** Returns a job with its failed attempts and its flow. `deaths` may read queues that the viewer may not. */
+export const jobDetail = Effect.fnUntraced(function* (
+  queue: Queue,
+  id: string,
+  nameOf: NameOf,
+  deaths: typeof InspectJobs.deaths
+) {
   const { handle } = queue
   const [found, failures, children] = yield* Tx.transact(
     Effect.all([handle.get(id), handle.failures(id), InspectCollections.childrenOf(handle.ref(id))])
@@ -153,12 +178,25 @@ export const jobDetail = Effect.fnUntraced(function* (queue: Queue, id: string, 
     result: (yield* showOutput(handle.name, "result"))(Option.getOrUndefined(job.result)),
     failures: attemptsOf(failures, nameOf),
     childCount: job.children,
-    children: children
-      .toSorted((a, b) => Number(a.state === "completed") - Number(b.state === "completed"))
+    children: (yield* withDeaths(children, deaths))
+      .toSorted((a, b) => rankOf(a) - rankOf(b))
       .slice(0, maxRows)
       .map(({ failure, id, queue, state }) => ({ queue, id, state, failure }))
   } satisfies Responses.JobDetail
 })
+
+/** Returns whether it changed the job. A retry that was meant for a dead job must not repeat one that has completed. */
+export const changeJob = Effect.fnUntraced(function* (
+  { handle }: Queue,
+  id: string,
+  action: Responses.JobAction,
+  seen: Pick<Responses.Job, "addedMillis" | "state"> | undefined
+) {
+  const isAsSeen = (job: DJobs.Job<unknown>) =>
+    job.addedMillis === seen?.addedMillis && phaseOf(job.state) === phaseOf(seen.state)
+  if (seen !== undefined && !Option.exists(yield* handle.get(id), isAsSeen)) return false
+  return yield* handle[action](id)
+}, Tx.transact)
 
 /** The times of a schedule, in words. */
 export const textOfTimes = ({

@@ -57,6 +57,15 @@ export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQue
   return { handle, toJson, inFlight, delayed }
 }
 
+/** The items that takes would get next. */
+export const waitingIn = (
+  { handle }: EntryOf<"DQueue" | "DPriorityQueue">,
+  limit: number
+): Read<ReadonlyArray<Listed>> => {
+  const { base, queueCells } = Description.of(handle)!
+  return InspectItems.waiting(base, queueCells!, limit)
+}
+
 export interface WorkOfSpace extends Work {
   /** The oldest tuples that a take can get. */
   readonly available: (limit: number) => Read<ReadonlyArray<Listed>>

@@ -91,6 +91,12 @@ export const changeExecution = (
   return action === "remove" ? Workflows.remove(workflow, id) : Workflows.stop(workflow, id, action)
 }
 
+/** Whether the execution is the one that started then. After a removal, another one may get its id. */
+export const hasStartedAt = (workflow: Workflows.Found, id: string, millis: number | undefined): Read<boolean> =>
+  millis === undefined
+    ? Effect.succeed(true)
+    : Effect.map(Workflows.rowOf(workflow, id), (row) => row?.startedMillis === millis)
+
 /** Reorders a failure message so that its innermost cause comes first. The outer messages follow on a second line. */
 export const causeFirst = (failure: string | undefined) => {
   const [cause, ...outer] = failure?.split(", caused by ").reverse() ?? []

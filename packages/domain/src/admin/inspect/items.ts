@@ -8,6 +8,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { type Collection, isExpiredNow } from "../../data/collections/base/Collection.ts"
 import { liveItems } from "../../data/collections/base/Items.ts"
 import { ShardedCapacity } from "../../data/collections/base/ShardedCapacity.ts"
+import type { QueueCells } from "../../data/collections/queue/QueueCells.ts"
 import { checkLimit, toUndelivered } from "../../data/leases/DeadLetters.ts"
 import type { Range } from "../../core/commits/Commit.ts"
 import { type Key, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
@@ -136,4 +137,15 @@ export const listed = <A>(base: Collection<A>, prefix: Key, limit: number, after
 export const unexpiredListed = <A>(base: Collection<A>, prefix: Key, limit: number) =>
   base.operation("inspect", (tx) =>
     toUndelivered(base, tx, liveItems(base, tx, firstCellsUnder(prefix, limit)), stampOf)
+  )
+
+/** Decodes the items of a queue that takes would get next. */
+export const waiting = <A>(base: Collection<A>, cells: QueueCells, limit: number) =>
+  base.operation("inspect", (tx) =>
+    toUndelivered(
+      base,
+      tx,
+      cells.findAvailable(tx, limit, (range) => liveItems(base, tx, range)),
+      stampOf
+    )
   )

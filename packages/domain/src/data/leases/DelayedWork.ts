@@ -6,14 +6,17 @@
  * and then be due later than the cursor. If the call retried it again and again, it would use up the item's deliveries.
  * So later pages skip what was written after the first one.
  */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import { wholeNumber } from "../../backend/input/numbers.ts"
+import type { Version } from "../../core/commits/Version.ts"
 import { type Key, prefixEnd, successor } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import { isInTransaction } from "../../stm/context/currentAttempt.ts"
+import { SeenAt } from "../../stm/context/SeenAt.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import type { Collection } from "../collections/base/Collection.ts"
-import { maxRetriedInPage, retryInPages, type RetryPage } from "./retryInPages.ts"
+import { maxRetriedInPage, type RetryCursor, retryInPages, type RetryPage } from "./retryInPages.ts"
 
 /** What differs between the kinds of collections. */
 interface DelayedCells {
@@ -38,28 +41,36 @@ export class DelayedWork {
   readonly retry = () =>
     Effect.withFiber(({ context }) =>
       retryInPages((limit, cursor) =>
-        this.retryPage(limit, cursor && isInTransaction(context) ? { ...cursor, began: Infinity } : cursor)
+        this.page(
+          limit,
+          cursor,
+          isInTransaction(context) ? undefined : (cursor?.began ?? Context.get(context, SeenAt)?.version)
+        )
       )
     )
 
-  readonly retryPage: RetryPage<any> = (limit, cursor) =>
-    this.base.operation("retryDelayed", (tx) => {
+  readonly retryPage: RetryPage<any> = (limit, cursor) => this.page(limit, cursor, cursor?.began)
+
+  /** Skips what was written after the version `began`. */
+  private page(limit: number, cursor: RetryCursor | undefined, began: Version | undefined): ReturnType<RetryPage<any>> {
+    return this.base.operation("retryDelayed", (tx) => {
       wholeNumber("The limit", limit, 1, maxRetriedInPage)
       const { isInBackoff, prefix, requeue } = this.cells
       const start =
         cursor === undefined ? prefixEnd(prefix + encodePart(tx.nowMillis())) : successor(prefix + cursor.after)
       const page = tx.range({ start, end: prefixEnd(prefix), limit })
       let items = page.filter((item) => isInBackoff(tx, item))
-      if (cursor !== undefined) {
+      if (began !== undefined) {
         tx.prefetch(
           items.map(({ key }) => key),
           []
         )
-        items = items.filter(({ key }) => tx.versionOf(key) <= cursor.began)
+        items = items.filter(({ key }) => tx.versionOf(key) <= began)
       }
       requeue(tx, items)
       if (page.length < limit) return { retried: items.length }
       const after = page.at(-1)!.key.slice(prefix.length)
-      return { retried: items.length, next: { after, began: cursor?.began ?? tx.version } }
+      return { retried: items.length, next: { after, began: began ?? tx.version } }
     })
+  }
 }

@@ -4,6 +4,8 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
+import { isUnseenById } from "../jobs/operations/isUnseen.ts"
+import { isAfter, SeenAt } from "../../stm/context/SeenAt.ts"
 import { innermostOf } from "../../stm/reports/faults.ts"
 import * as Tx from "../../stm/Tx.ts"
 import { backoffsOf } from "./stored/backoffs.ts"
@@ -329,9 +331,19 @@ export const ofKey = Effect.fnUntraced(function* (
   return { rows: rows.flatMap((row) => (row === undefined || row.state === "ended" ? [] : [row])), next }
 })
 
+/** Whether an execution has started after an operator has looked. */
+const isNew = Effect.fnUntraced(function* ({ journal }: Executions, ref: Ref) {
+  const seenAt = yield* SeenAt
+  if (seenAt === undefined) return false
+  const start = yield* journal.getVersioned([...ref, "start", ""])
+  return Option.exists(start, ({ value, version }) => isAfter(seenAt, value.at, version))
+})
+
 /** Interrupts the executions of an open key, and returns their ids. */
 export const interruptKey = (found: Found, key: string) =>
-  Effect.flatMap(lineOf(found, key), (line) => interruptLine(found.executions, line))
+  Effect.flatMap(lineOf(found, key), (line) =>
+    interruptLine(found.executions, line, (ref) => isNew(found.executions, ref))
+  )
 
 /** How many failed and stalled executions are searched for blocked keys. */
 const maxSuspects = 100
@@ -448,7 +460,9 @@ export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: s
   const { executions, tag } = found
   const [queue, seen] = [executions.queue(tag), yield* failureIds(found, "failed", error)]
   const ids = [...seen.keys()]
+  const seenAt = yield* SeenAt
   const resumeOne = Effect.fnUntraced(function* (id: string) {
+    if (seenAt !== undefined && (yield* isUnseenById(queue.name, id, seenAt))) return false
     if ((yield* readFailureId(found, id)) !== seen.get(id)) return false
     const halt = yield* executions.entry([tag, id], "halt")
     if (halt && Resume.needsStep(halt.value)) return "left"

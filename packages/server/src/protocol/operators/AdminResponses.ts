@@ -12,6 +12,18 @@ export const pageRows = 50
 /** The maximum number of rows in a list that has no pages. */
 export const maxRows = 200
 
+/** When the server began to read a response. Pass it to a bulk action, which then skips what has come since. */
+export const Moment = Struct({ version: Schema.Int, millis: Schema.Finite })
+export type Moment = typeof Moment.Type
+
+/** How far a bulk action has come. Only actions on jobs count what they have `changed` before they finish. */
+export const BulkProgress = Struct({
+  state: Literals(["running", "finished", "stopped"]),
+  changed: optional(Num),
+  problem: optional(Text)
+})
+export type BulkProgress = typeof BulkProgress.Type
+
 // What is wrong ------------------------------------------------------------------------------------------------------
 
 export const Problem = Struct({
@@ -132,7 +144,8 @@ export const Status = Struct({
   /** All collections except job queues. */
   collections: List(Collection),
   /** The store's time, to which all other times of the dashboard refer. */
-  nowMillis: Num
+  nowMillis: Num,
+  seenAt: optional(Moment)
 })
 export type Status = typeof Status.Type
 
@@ -148,6 +161,8 @@ export const Job = Struct({
   failure: optional(Text),
   group: optional(Text),
   isSchedule: Flag,
+  /** Whether it was cancelled or removed, and its handler has yet to end. */
+  isCancelling: optional(Flag),
   addedMillis: Num,
   /** When the job became ready to start, or will become ready. */
   readyMillis: Num,
@@ -188,11 +203,21 @@ export const JobSearch = Struct({
 })
 export type JobSearch = typeof JobSearch.Type
 
+export const sizeOfList = ({ counts, failing }: Pick<Queue, "counts" | "failing">, list: JobList): number =>
+  list === "failing" ? failing : list === "planned" ? Math.max(0, counts.delayed - failing) : counts[list]
+
+/** A job moves through the open states by itself. What an action means changes only when it ends, or is retried. */
+export const phaseOf = (state: JobState): JobState | "open" =>
+  state === "completed" || state === "dead" || state === "cancelled" ? state : "open"
+
 export const Jobs = Struct({
   jobs: List(Job),
   next: optional(Text),
   /** On the first page of a search: how many jobs match. It stops counting at 1,000, or sooner for large jobs. */
-  found: optional(Struct({ count: Num, hasMore: Flag }))
+  found: optional(Struct({ count: Num, hasMore: Flag })),
+  /** The length of the whole list, without the search. */
+  size: optional(Num),
+  seenAt: optional(Moment)
 })
 export type Jobs = typeof Jobs.Type
 
@@ -221,7 +246,7 @@ export const JobDetail = Struct({
   failures: List(Attempt),
   parents: List(Struct(jobRef)),
   childCount: Num,
-  /** At most `maxRows`. Those that have not completed come first. */
+  /** At most `maxRows`. The dead ones come first, and the completed ones last. */
   children: List(Struct({ ...jobRef, state: Text, failure: optional(Text) }))
 })
 export type JobDetail = typeof JobDetail.Type
@@ -270,7 +295,7 @@ export const Execution = Struct({
 })
 export type Execution = typeof Execution.Type
 
-export const Executions = Struct({ rows: List(Execution), next: optional(Text) })
+export const Executions = Struct({ rows: List(Execution), next: optional(Text), seenAt: optional(Moment) })
 export type Executions = typeof Executions.Type
 
 /** Something that an execution has done, has received, or waits for. */
@@ -349,7 +374,8 @@ export const Rows = Struct({
   /** Set if there are no rows because the index may contain secrets, and these are hidden. */
   needsSecrets: optional(Flag),
   /** Why rows may be missing. */
-  warning: optional(Text)
+  warning: optional(Text),
+  seenAt: optional(Moment)
 })
 export type Rows = typeof Rows.Type
 

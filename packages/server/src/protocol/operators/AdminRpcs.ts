@@ -95,6 +95,11 @@ const id = Schema.String
 const cursor = Schema.optional(Schema.String)
 /** Unless this is `true`, each `Redacted` part of a value is `{ "$weft": "redacted" }`, and no search looks into it. */
 const reveal = Schema.optional(Schema.Boolean)
+/** A bulk action goes on if its caller disconnects. `bulkId` is any unique text, by which `Admin.progress` finds it. */
+const bulk = {
+  bulkId: Schema.optional(Schema.String.check(Schema.isMaxLength(100))),
+  seenAt: Schema.optional(Responses.Moment)
+}
 const jobSelection = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), reveal }
 
 export class AdminRpcs extends RpcGroup.make(
@@ -117,11 +122,20 @@ export class AdminRpcs extends RpcGroup.make(
 
   rpcWithPayload("Admin.jobs", { queue, ...jobSelection, cursor }, Responses.Jobs),
   /** Changes all jobs that `Admin.jobs` finds, except schedules. Returns how many. */
-  rpcWithPayload("Admin.changeJobs", { queue, ...jobSelection, action: Responses.JobAction }, Schema.Number),
+  rpcWithPayload("Admin.changeJobs", { queue, ...jobSelection, ...bulk, action: Responses.JobAction }, Schema.Number),
   rpcWithPayload("Admin.job", { queue, id, reveal }, Schema.NullOr(Responses.JobDetail)),
   rpcWithPayload("Admin.schedules", { queue, cursor, reveal }, Responses.Schedules),
-  /** Returns whether there was such a job. */
-  rpcWithPayload("Admin.changeJob", { queue, id, action: Responses.JobAction }, Schema.Boolean),
+  /** Returns whether it changed a job. With `seen`, it leaves one that has since ended, been retried or been replaced. */
+  rpcWithPayload(
+    "Admin.changeJob",
+    {
+      queue,
+      id,
+      action: Responses.JobAction,
+      seen: Schema.optional(Schema.Struct({ state: Responses.JobState, addedMillis: Schema.Number }))
+    },
+    Schema.Boolean
+  ),
   rpcWithPayload("Admin.changeQueue", { queue, action: Responses.QueueAction }, Schema.Void),
 
   /** `queue` is the job queue of a workflow. With `key`, returns instead the open executions of that key, in any state. */
@@ -135,7 +149,8 @@ export class AdminRpcs extends RpcGroup.make(
   /**
    * Returns whether there was such an execution to change. `steps` lists the steps that a resume repeats. `failureId`
    * comes from the `ExecutionDetail` that the caller has seen, so that the resume does not apply to a later failure.
-   * `keepPayload` and `skipBackoff` are as in `WeftWorkflow.resume`.
+   * `keepPayload` and `skipBackoff` are as in `WeftWorkflow.resume`. With `startedMillis`, it leaves a later execution
+   * that has the same id.
    */
   rpcWithPayload(
     "Admin.changeExecution",
@@ -146,14 +161,17 @@ export class AdminRpcs extends RpcGroup.make(
       steps: Schema.optional(Schema.Array(Schema.String)),
       keepPayload: Schema.optional(Schema.Boolean),
       skipBackoff: Schema.optional(Schema.Boolean),
-      failureId: Schema.optional(Schema.String)
+      failureId: Schema.optional(Schema.String),
+      startedMillis: Schema.optional(Schema.Number)
     },
     Schema.Boolean
   ),
   /** Returns the number of executions that were resumed. Skips those that need the name of a step. */
-  rpcWithPayload("Admin.resumeFailed", { queue }, Schema.Number),
+  rpcWithPayload("Admin.resumeFailed", { queue, ...bulk }, Schema.Number),
   /** Interrupts the open executions of a key, and returns how many. */
-  rpcWithPayload("Admin.interruptKey", { queue, key: Schema.String }, Schema.Number),
+  rpcWithPayload("Admin.interruptKey", { queue, key: Schema.String, ...bulk }, Schema.Number),
+  /** `null` if this server knows no such bulk action of the caller, as after a restart. */
+  rpcWithPayload("Admin.progress", { bulkId: Schema.String }, Schema.NullOr(Responses.BulkProgress)),
 
   /** The sizes and sections of at most `pageRows` collections. Leaves out those that the caller may not read. */
   rpcWithPayload("Admin.collections", { names: Schema.Array(collection) }, Schema.Array(Responses.Collection)),
@@ -183,6 +201,12 @@ export class AdminRpcs extends RpcGroup.make(
     },
     Responses.Rows
   ),
+  /** One row of a page of `Admin.rows`, with its whole value as the field `value`. Not for maps. */
+  rpcWithPayload(
+    "Admin.row",
+    { collection, section: Schema.String, cursor, search: Schema.optional(Schema.String), id, reveal },
+    Schema.NullOr(Responses.Row)
+  ),
   /** Returns whether there was such a row. */
   rpcWithPayload(
     "Admin.change",
@@ -190,7 +214,7 @@ export class AdminRpcs extends RpcGroup.make(
     Schema.Boolean
   ),
   /** Ends the backoffs of a queue or a tuple space, and returns their number. */
-  rpcWithPayload("Admin.retryDelayed", { collection }, Schema.Number),
+  rpcWithPayload("Admin.retryDelayed", { collection, ...bulk }, Schema.Number),
   rpcWithPayload("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
   /**
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a

@@ -191,7 +191,11 @@ export const beginIfAdmitted = Effect.fnUntraced(function* (
 }, Tx.transact)
 
 /** Interrupts the executions of a key, and returns how many. The last ones come first, so that no end admits one. */
-export const interruptLine = Effect.fnUntraced(function* (executions: Executions, line: Line) {
+export const interruptLine = Effect.fnUntraced(function* (
+  executions: Executions,
+  line: Line,
+  spares: (ref: Ref) => Call<boolean>
+) {
   const interruptPage = Effect.fnUntraced(function* (until: number) {
     const range = { from: [...line, 0], until: [...line, until], reverse: true, limit: pageSize } as const
     const refs = (yield* executions.places.map.entries(range)).map(([key, { id }]) => ({
@@ -201,7 +205,9 @@ export const interruptLine = Effect.fnUntraced(function* (executions: Executions
     const prefetch = ({ ref }: (typeof refs)[number]) =>
       Effect.all([executions.find(ref), executions.entry(ref, "start"), executions.lineage(ref)], { concurrency: 3 })
     yield* Effect.forEach(refs, prefetch, { concurrency: "unbounded" })
-    const found = yield* Effect.filter(refs, ({ ref }) => executions.resume(ref, "safe"))
+    const found = yield* Effect.filter(refs, ({ ref }) =>
+      Effect.flatMap(spares(ref), (isSpared) => (isSpared ? Effect.succeed(false) : executions.resume(ref, "safe")))
+    )
     return { ids: found.map(({ ref }) => ref[1]), next: refs[pageSize - 1]?.key[2] }
   }, Tx.transact)
   const ids: Array<string> = []

@@ -1,0 +1,21 @@
+/** Tells whether a job has entered its state after an operator has looked (`SeenAt`). */
+import type * as Effect from "effect/Effect"
+import type { StoreError } from "../../../backend/StoreError.ts"
+import type { Key } from "../../../core/keys/Key.ts"
+import { isAfter, type Moment } from "../../../stm/context/SeenAt.ts"
+import type { TxView } from "../../../stm/kernel/TxView.ts"
+import * as Operation from "../../../stm/operations/Operation.ts"
+import { Store } from "../../../stm/store/Store.ts"
+import { JobCells } from "../stored/JobCells.ts"
+import type { StoredJob } from "../stored/JobKeys.ts"
+
+/** `key` is the job's entry. Only active and ended jobs record when they became so. Of the others, any write counts. */
+export const isUnseen = (tx: TxView, seenAt: Moment, key: Key, { metadata }: StoredJob): boolean =>
+  isAfter(seenAt, (metadata.state === "active" ? metadata.started : metadata.finished) ?? Infinity, tx.versionOf(key))
+
+export const isUnseenById = (queue: string, id: string, seenAt: Moment): Effect.Effect<boolean, StoreError, Store> =>
+  Operation.make(Store, "inspect.job", (tx) => {
+    const cells = new JobCells(queue)
+    const job = cells.getJob(tx, id)
+    return job !== undefined && isUnseen(tx, seenAt, cells.listKey(id, job.metadata), job)
+  })

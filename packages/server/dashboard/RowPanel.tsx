@@ -1,0 +1,92 @@
+/** One row of a queue, a tuple space, a topic or another list: its whole value, its error and its buttons. */
+import * as Record from "effect/Record"
+import { useRef } from "preact/hooks"
+
+import type { Row, Section } from "../src/protocol/operators/AdminResponses.ts"
+import { indented, quoted, summary, text } from "./format.ts"
+import { Action, Alert, Empty, Facts, Panel, unchanged } from "./parts.tsx"
+import { link, type Params } from "./route.ts"
+import { useValues, Values } from "./secrets.tsx"
+
+interface Place {
+  readonly collection: string
+  readonly section: Section
+}
+
+const nameOf = ({ cells, fields }: Row): string => {
+  const isSingle = Object.keys(fields).join() === "value"
+  const name = quoted(summary(cells["element"] ?? cells["key"] ?? (isSingle ? fields["value"] : fields)))
+  return cells["subscription"] === undefined ? name : `${name} of ${text(cells["subscription"])}`
+}
+
+export const RowButtons = ({ collection, row, section }: Place & { readonly row: Row }) => (
+  <>
+    {section.actions.map((action) => (
+      <Action
+        key={action}
+        target={row.id}
+        confirm={action === "remove" ? `Remove ${nameOf(row)} permanently?` : undefined}
+        run={(admin) => admin["Admin.change"]({ collection, section: section.name, id: row.id, action })}
+        done={(wasThere) =>
+          wasThere
+            ? `${action === "retry" ? "Requeued" : "Removed"} ${nameOf(row)}.`
+            : unchanged("It was already gone.")
+        }
+      >
+        {action === "retry" ? "Retry" : "Remove"}
+      </Action>
+    ))}
+  </>
+)
+
+const Details = ({ isListed, row, ...place }: Place & { readonly row: Row; readonly isListed: boolean }) => {
+  const { error, ...cells } = row.cells
+  return (
+    <>
+      <Alert tone="warn">{isListed ? undefined : "It has left this list."}</Alert>
+      <Facts facts={Record.map(cells, text)} />
+      {isListed && place.section.actions.length > 0 && (
+        <p class="buttons">
+          <RowButtons {...place} row={row} />
+        </p>
+      )}
+      {error !== undefined && [
+        <h3 key="title">Last error</h3>,
+        <pre key="error" class="stack">
+          {text(error)}
+        </pre>
+      ]}
+      {Object.entries(row.fields).map(([name, value]) => [
+        <h3 key={name} class="capital">
+          {name}
+        </h3>,
+        <pre key={`${name}:`}>{typeof value === "string" ? value : indented(value)}</pre>
+      ])}
+    </>
+  )
+}
+
+export const RowPanel = ({ here, id, ...place }: Place & { readonly id: string; readonly here: Params }) => {
+  const { collection, section } = place
+  // New messages push a message off its page, but a search for its id finds it.
+  const search = section.name === "messages" ? id : here.search
+  const question = { collection, section: section.name, cursor: here.cursor, search, id }
+  const result = useValues(question, (admin, asked) => admin["Admin.row"](asked))
+  // A consumer may take the item while somebody reads it. It stays on screen, but not once its secrets should be hidden.
+  const last = useRef<{ readonly row: Row; readonly isRevealed: boolean }>(undefined)
+  if (result.value) last.current = { row: result.value, isRevealed: result.isRevealed }
+  const row = last.current?.isRevealed === result.isRevealed ? last.current.row : undefined
+  return (
+    <Panel title={`${collection}: ${section.name}`} back={link("data", here)}>
+      <Values result={result}>
+        {(found) =>
+          row === undefined ? (
+            <Empty>It has left this list.</Empty>
+          ) : (
+            <Details {...place} row={row} isListed={found !== null} />
+          )
+        }
+      </Values>
+    </Panel>
+  )
+}
