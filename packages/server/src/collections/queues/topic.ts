@@ -21,17 +21,16 @@ import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
 import { Description } from "@weft/domain/internal"
 import {
+  afterFailedProcess,
   asHandler,
   callSite,
   Definition,
   type Delivered,
   type DeliveryEvent,
-  maxErrorCharacters,
+  errorOf,
   messageAnnotations,
-  messageOf,
   requireKnownOptions,
   runItemWorker,
-  shorten,
   subscriptionLabelOf,
   SubscriptionWorker,
   type TreeDescription
@@ -56,9 +55,10 @@ const DeliveredWire = Schema.Struct({
   failingMillis: Schema.Finite,
   waitMillis: Schema.Finite
 })
+const error = Schema.optionalKey(Schema.String)
 const EventWire = Schema.Union([
-  Schema.Struct({ _tag: Schema.Literals(["Begun", "Cancelled"]), deliveries }),
-  Schema.TaggedStruct("Failed", { deliveries, failures: deliveries, backoffMillis: Schema.Finite }),
+  Schema.Struct({ _tag: Schema.Literals(["Begun", "Cancelled"]), deliveries, error }),
+  Schema.TaggedStruct("Failed", { deliveries, failures: deliveries, backoffMillis: Schema.Finite, error }),
   Schema.TaggedStruct("Dead", { deliveries, error: Schema.String })
 ])
 
@@ -215,6 +215,8 @@ export interface RemoteTopic<in out A> extends Omit<DTopic<A, Remote>, "subscrib
   ) => Effect.Effect<RemoteSubscription<A>, StoreError, Remote>
 }
 
+const hasFailed = <E>(cause: Cause.Cause<E>): boolean => !Cause.hasInterruptsOnly(cause)
+
 /** Returns how a client reads the next message of a subscription, and how it runs a handler with one. */
 const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, remote: RemoteShape, name: string) => {
   const received = Effect.zip(pinnedTo(remote, beginWait(connection, send("next", { name }))), Clock.Clock)
@@ -227,6 +229,8 @@ const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, rem
     return { message, delivered, acknowledge: remote.outages.retry(pinnedTo(remote, done), isOutage) }
   })
   /** A failure is reported in the background, so that the handler's caller does not wait in an outage. */
+  const inBackground = (call: Effect.Effect<void, StoreError, Remote>) =>
+    Effect.forkDetach(Effect.ignore(pinnedTo(remote, call)), { startImmediately: true })
   const handle = <B, E, R>(
     handler: (message: Message<A>) => Effect.Effect<B, E, R>,
     message: Message<A>,
@@ -237,17 +241,23 @@ const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, rem
       const report = (cause: Cause.Cause<E>) => {
         const failed = send("failed", {
           name,
-          error: shorten(messageOf(cause), maxErrorCharacters),
+          error: errorOf(cause),
           millis: Math.round(steadyMillis(clock) - beganMillis)
         })
-        return Effect.forkDetach(Effect.ignore(pinnedTo(remote, failed)), { startImmediately: true })
+        return inBackground(failed)
       }
       const call = Effect.suspend(() =>
         asHandler(handler(message), messageAnnotations(topic, name, message.position, deliveries))
       )
-      return Effect.tapCauseIf(call, (cause) => !Cause.hasInterruptsOnly(cause), report)
+      return Effect.tapCauseIf(call, hasFailed, report)
     })
-  return { next, handle }
+  const process: RemoteSubscription<A>["process"] = (handler) =>
+    Effect.flatMap(next, ({ acknowledge, delivered, message }) =>
+      Effect.tapCauseIf(handle(handler, message), hasFailed, (cause) =>
+        inBackground(send("record", { name, position: message.position, event: afterFailedProcess(delivered, cause) }))
+      ).pipe(Effect.tap(acknowledge))
+    )
+  return { next, handle, process }
 }
 
 /** One call is one transaction, which may not fit all letters. */
@@ -256,7 +266,7 @@ const removeOf = <A>({ send }: Stub<TopicTable<A>>, name: string) =>
 
 const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, name: string): RemoteSubscription<A> => {
   const { connection, name: topic, send, store } = stub
-  const { handle, next } = readerOf<A>(stub, remote, name)
+  const { handle, next, process } = readerOf<A>(stub, remote, name)
   const pinned = Effect.succeed(remote)
   const queue: Queue = {
     connection: pinned,
@@ -278,8 +288,7 @@ const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, n
   }
   return {
     name,
-    process: (handler) =>
-      Effect.flatMap(next, ({ acknowledge, message }) => Effect.tap(handle(handler, message), acknowledge)),
+    process,
     worker: (handler, options) => {
       const definition = Definition.ofHandler(topic, handler, callSite(), "topic")
       const state = { name: topic, label: source.label, ...connectionStateOf(pinned) }

@@ -13,6 +13,7 @@ import { encode, encodePart } from "../../../core/keys/KeyCodec.ts"
 import { jsonOf, jsonValue } from "../../../core/values/JsonValue.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { isExpired } from "../../../core/values/ValueMetadata.ts"
+import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { type Cursor, cursorOf, subscriptionPrefixOf } from "./Cursor.ts"
 
@@ -32,6 +33,8 @@ export interface Count {
   readonly failures?: number | undefined
   readonly firstFailedMillis?: number | undefined
   readonly dueMillis?: number | undefined
+  /** The last error of a handler. A worker of an earlier release stores none. */
+  readonly error?: string | undefined
 }
 
 /**
@@ -76,8 +79,12 @@ export class Backlog {
     const before = this.counts(tx)
     if (before[slot] === count) return
     const counts = { ...before, [slot]: count }
-    if ((counts.message ?? counts.letter) === undefined) tx.delete(this.key)
-    else tx.set(this.key, jsonValue(counts))
+    if ((counts.message ?? counts.letter) === undefined) return tx.delete(this.key)
+    const value = jsonValue(counts)
+    // An error must not make the count too large for the store.
+    if (value.size <= limitsOf(tx).valueBytes) return tx.set(this.key, value)
+    const [message, letter] = [counts.message, counts.letter].map((each) => each && { ...each, error: undefined })
+    tx.set(this.key, jsonValue({ message, letter }))
   }
 
   countOf(tx: TxView, { cursor, slot }: Pick<Unread, "cursor" | "slot">): Count | undefined {

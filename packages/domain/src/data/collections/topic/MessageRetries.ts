@@ -12,8 +12,8 @@ import { type Steps, stepTo } from "../../leases/scheduleSteps.ts"
 
 /** What a worker stores about the delivery with this number. Storing it twice changes nothing. */
 export type DeliveryEvent = { readonly deliveries: number } & (
-  | { readonly _tag: "Begun" | "Cancelled" }
-  | { readonly _tag: "Failed"; readonly failures: number; readonly backoffMillis: number }
+  | { readonly _tag: "Begun" | "Cancelled"; readonly error?: string }
+  | { readonly _tag: "Failed"; readonly failures: number; readonly backoffMillis: number; readonly error?: string }
   | { readonly _tag: "Dead"; readonly error: string }
 )
 
@@ -38,7 +38,16 @@ export interface FailedDelivery {
 }
 
 /** A worker stores or sends this many characters of a handler's error. */
-export const maxErrorCharacters = 1_000
+const maxErrorCharacters = 1_000
+
+export const errorOf = (cause: Cause.Cause<unknown>): string => shorten(messageOf(cause), maxErrorCharacters)
+
+/** `process` counts no delivery. It stores only its error, by which operators find the message. */
+export const afterFailedProcess = (delivered: Delivered | undefined, cause: Cause.Cause<unknown>): DeliveryEvent => ({
+  _tag: "Cancelled",
+  deliveries: (delivered?.deliveries ?? 0) + 1,
+  error: errorOf(cause)
+})
 
 export const maxBackoffMillis = 60_000
 
@@ -56,12 +65,12 @@ export class MessageRetries {
   }
 
   after(failed: FailedDelivery, cause: Cause.Cause<unknown>): Effect.Effect<DeliveryEvent> {
-    const [{ deliveries }, failures] = [failed, failed.failures + 1]
+    const [{ deliveries }, failures, error] = [failed, failed.failures + 1, errorOf(cause)]
     return Effect.map(this.backoffMillis(failed, failures, Cause.squash(cause)), (millis) =>
       millis === undefined
-        ? { _tag: "Dead", deliveries, error: shorten(messageOf(cause), maxErrorCharacters) }
+        ? { _tag: "Dead", deliveries, error }
         : // JSON has no infinity.
-          { _tag: "Failed", deliveries, failures, backoffMillis: Math.min(millis, Number.MAX_SAFE_INTEGER) }
+          { _tag: "Failed", deliveries, failures, error, backoffMillis: Math.min(millis, Number.MAX_SAFE_INTEGER) }
     )
   }
 

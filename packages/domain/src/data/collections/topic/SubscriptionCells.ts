@@ -137,6 +137,7 @@ export class SubscriptionCells {
         ...before,
         cursor,
         deliveries: event._tag === "Cancelled" ? deliveries - 1 : deliveries,
+        error: event.error ?? before?.error,
         ...(event._tag === "Failed" && {
           failures: event.failures,
           firstFailedMillis: before?.firstFailedMillis ?? tx.nowMillis(),
