@@ -11,13 +11,18 @@ import { Named } from "./Named.tsx"
 import { Alert, Card, type Column, Empty, Heading, Table, Tabs } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
 import { RowButtons, RowPanel } from "./RowPanel.tsx"
-import { columnsOf, RowPages } from "./rows.tsx"
+import { RowPages } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
-import { Subscriptions } from "./Topic.tsx"
+import { markedColumnsOf, OneSubscription, Subscriptions } from "./Topic.tsx"
 
-/** Of many collections, the status has only the names. This asks for the rest of those that are shown. */
-const useDetails = (collections: ReadonlyArray<Collection>): ReadonlyArray<Collection> => {
-  const names = collections.filter(({ isOnlyName }) => isOnlyName === true).map(({ name }) => name)
+/**
+ * Of many collections, the status has only the names, and it counts only one page of a list. This asks for the rest of
+ * those that are shown, with their first `tabs`.
+ */
+const useDetails = (collections: ReadonlyArray<Collection>, tabs = Infinity): ReadonlyArray<Collection> => {
+  const names = collections
+    .filter(({ isOnlyName, sections }) => isOnlyName === true || sections.slice(0, tabs).some(({ hasMore }) => hasMore))
+    .map(({ name }) => name)
   const { value } = usePoll(names, (admin) =>
     names.length === 0 ? Effect.succeed([]) : admin["Admin.collections"]({ names })
   )
@@ -35,7 +40,7 @@ const sizeOf = ({ count: size, hasMore }: Section): string | undefined =>
 
 const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
   <Table
-    rows={useDetails(collections)}
+    rows={useDetails(collections, 1)}
     columns={[
       { title: "collection", cell: ({ name }) => name },
       {
@@ -97,9 +102,10 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
   return (
     <>
       <Heading title={name} note={kind + size} />
-      {kind === "DTopic" && section !== undefined && <Subscriptions collection={name} />}
+      {kind === "DTopic" && section !== undefined && <Subscriptions collection={name} here={here} />}
       <Card {...(kind === "DTopic" && { title: section?.name === "dead" ? "Dead letters" : "Newest messages" })}>
         {sections.length > 1 && <Tabs tabs={tabs} />}
+        {kind === "DTopic" && params.search !== undefined && <OneSubscription here={here} />}
         {section === undefined ? (
           <Empty>{problem ?? "Loading…"}</Empty>
         ) : kind === "DMap" ? (
@@ -151,8 +157,10 @@ interface ContentsProps {
 
 /** The rows of one section of a collection or a tuple space. */
 const Contents = ({ collection, here, section }: ContentsProps) => {
-  const { cursor } = here
-  const result = useValues({ collection, section: section.name, cursor }, (admin, asked) => admin["Admin.rows"](asked))
+  const { cursor, search } = here
+  const result = useValues({ collection, section: section.name, cursor, search }, (admin, asked) =>
+    admin["Admin.rows"](asked)
+  )
   return (
     <Values result={result}>
       {({ next, rows, seenAt, warning }) => (
@@ -163,7 +171,7 @@ const Contents = ({ collection, here, section }: ContentsProps) => {
           )}
           <Table
             rows={rows}
-            columns={[...columnsOf(rows), ...actionsOf(collection, section)]}
+            columns={[...markedColumnsOf(rows), ...actionsOf(collection, section)]}
             keyOf={({ id }) => id}
             linkOf={({ id }) => link("data", { ...here, entry: id })}
             empty="Nothing here."

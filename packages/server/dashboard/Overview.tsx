@@ -1,32 +1,14 @@
 /** The first screen of the dashboard: is anything wrong? */
-import type { ExecutionState, Problem, Status } from "../src/protocol/operators/AdminResponses.ts"
+import type { Status } from "../src/protocol/operators/AdminResponses.ts"
 import { headline } from "../src/protocol/operators/problemLine.ts"
 import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"
 import { RunsPlot, useStats } from "./History.tsx"
 import { Queues } from "./Jobs.tsx"
 import { Card, Heading } from "./parts.tsx"
-import { link, type Params } from "./route.ts"
+import { linkOf } from "./problemLinks.ts"
+import type { Params } from "./route.ts"
 import { AllWorkflows } from "./Workflows.tsx"
-
-const executionStates: Readonly<Record<string, ExecutionState>> = { active: "running", waiting: "ready" }
-
-const linkOf = ({ collection, list, name, subject }: Problem, { collections, queues, user }: Status): string => {
-  if (subject === "workflow")
-    return link("workflows", { queue: collection, state: list && (executionStates[list] ?? list) })
-  if (subject === "transaction") return link("transactions", { name, span: "week" })
-  if (subject === "key") return link("conflicts", { key: name })
-  if (subject === "lock") return link("locks")
-  if (subject === "process") return link("clients")
-  if (subject === "store") return link(user === undefined ? "load" : "overview")
-  if (queues.some((queue) => queue.name === collection))
-    return link("jobs", { queue: collection, state: list, name: subject === "job" ? name : undefined })
-  if (!collections.some((each) => each.name === collection)) return link("overview")
-  return link("data", {
-    name: collection,
-    section: ["queue", "space", "subscription"].includes(subject) ? list : undefined
-  })
-}
 
 const Problems = ({ status }: { readonly status: Status }) => {
   const { problems } = status

@@ -17,6 +17,7 @@ type Name =
   | "state"
   | "job"
   | "execution"
+  | "message"
   | "name"
   | "section"
   | "search"

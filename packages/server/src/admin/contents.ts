@@ -7,7 +7,8 @@ import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
-import { InspectTopics, toJsonBy } from "@weft/domain/internal"
+import { type Key, keysWithin } from "@weft/domain/core/keys/Key"
+import { Description, InspectItems, InspectTopics, toJsonBy } from "@weft/domain/internal"
 import { Stamp, type Part } from "@weft/domain/Key"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import {
@@ -19,12 +20,14 @@ import {
 } from "../protocol/operators/AdminResponses.ts"
 import { type Cut, truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { listEntries } from "./mapOrders.ts"
+import { newestMessages, oneMessage } from "./topics.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 import { holdersOf, type Listed, waitingIn, withHolders, type Work, type WorkOfSpace, workOfQueue } from "./work.ts"
 
 export interface Query {
   /** The `next` cursor of the previous page. */
   readonly cursor?: string | undefined
+  /** A prefix of keys in a map, the id of a message, or the subscription of dead letters. */
   readonly search?: string | undefined
   readonly by?: By | undefined
   readonly reverse?: boolean | undefined
@@ -33,7 +36,8 @@ export interface Query {
 /** Reads and changes the rows of a section, such as the entries of a map or the dead letters of a queue. */
 export interface Section {
   readonly name: string
-  readonly count?: Read<number> | undefined
+  /** Counts the rows. If that needs to read them, it stops after about `max`. */
+  readonly count?: ((max: number) => Read<Pick<Summary, "count" | "hasMore">>) | undefined
   readonly rows: (query: Query) => Read<Rows>
   readonly retry?: ((id: string) => Read<boolean>) | undefined
   readonly remove?: ((id: string) => Read<boolean>) | undefined
@@ -59,6 +63,9 @@ const firstPageOnly = (rows: ReadonlyArray<Row>): Rows => ({
 // never have been stored.
 const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec<Part, unknown>, id)
 
+/** The `count` of a section that has a counter. */
+const exactly = (size: Read<number>) => () => Effect.map(size, (count) => ({ count }))
+
 const isPositive = (count: number) => count > 0
 
 /**
@@ -75,7 +82,9 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
       const { handle } = entry
       const remove = (id: string) => Effect.flatMap(keyOf(entry, id), (key) => handle.removeMany([key]))
       const rows = (query: Query) => listEntries(entry, query)
-      return [{ name: "entries", count: handle.size, rows, remove: (id) => Effect.map(remove(id), isPositive) }]
+      return [
+        { name: "entries", count: exactly(handle.size), rows, remove: (id) => Effect.map(remove(id), isPositive) }
+      ]
     }
     case "DSet":
       return [setSection(entry)]
@@ -90,14 +99,14 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
         const found = yield* entry.handle.values({ from, until: from + limit + 1 })
         return pageOf(found.map((each, i) => ({ id: `${from + i}`, cells: { index: from + i }, fields: fields(each) })))
       })
-      return [{ name: "items", count: entry.handle.size, rows }]
+      return [{ name: "items", count: exactly(entry.handle.size), rows }]
     }
     case "DTopic":
-      return [{ name: "messages", rows: ({ cursor }) => newestMessages(entry, cursor) }, deadOfTopic(entry, fields)]
+      return [messagesSection(entry), deadOfTopic(entry, fields)]
     case "DCounter":
       return singleValueSection(Effect.map(wholeValue(entry), fields)).map((section) => ({
         ...section,
-        count: entry.handle.get
+        count: exactly(entry.handle.get)
       }))
     case "DCounterByKey":
       return [countersSection(entry)]
@@ -115,7 +124,7 @@ export const wholeValue = (entry: EntryOf<"DCounter" | "DDoc" | "DRef">): Read<u
 
 const setSection = (entry: EntryOf<"DSet">): Section => ({
   name: "elements",
-  count: entry.handle.size,
+  count: exactly(entry.handle.size),
   rows: Effect.fnUntraced(function* ({ cursor }) {
     const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
     const found = (yield* entry.handle.values({ after, limit: limit + 1 })).map(toJsonBy(entry.key))
@@ -139,15 +148,11 @@ const countersSection = (entry: EntryOf<"DCounterByKey">): Section => ({
   remove: (id) => Effect.as(Effect.flatMap(keyOf(entry, id), entry.handle.reset), true)
 })
 
-const newestMessages = (entry: EntryOf<"DTopic">, cursor: string | undefined): Read<Rows> =>
-  Effect.map(InspectTopics.newest(entry.handle, limit, cursor), ({ messages, next }) => ({
-    next,
-    rows: messages.map(({ publishedMillis, value }, i) => ({
-      id: String(i),
-      cells: publishedMillis === undefined ? {} : { published: dateOf(publishedMillis) },
-      fields: fieldsBy(entry)(value)
-    }))
-  }))
+const messagesSection = (entry: EntryOf<"DTopic">): Section => ({
+  name: "messages",
+  count: (max) => InspectTopics.countMessages(entry.name, max),
+  rows: ({ cursor, search }) => (search === undefined ? newestMessages(entry, cursor) : oneMessage(entry, search))
+})
 
 const stampOf = (id: string) =>
   Effect.map(fromId(Schema.Tuple([Schema.Int, Schema.Int]), id), ([version, index]) => new Stamp(version, index))
@@ -179,7 +184,7 @@ const letterOf = (id: string) =>
     stamp: new Stamp(version, index)
   }))
 
-/** The dead letters of all subscriptions of a topic. */
+/** The dead letters of all subscriptions of a topic, or of the one that `search` names. */
 const deadOfTopic = ({ handle }: EntryOf<"DTopic">, fields: Fields): Section => {
   const change = (method: "retryDeadLetters" | "removeDeadLetters") => (id: string) =>
     Effect.flatMap(letterOf(id), ({ stamp, subscription }) =>
@@ -187,14 +192,15 @@ const deadOfTopic = ({ handle }: EntryOf<"DTopic">, fields: Fields): Section => 
     )
   return {
     name: "dead",
-    rows: Effect.fnUntraced(function* ({ cursor }) {
+    count: (max) => InspectTopics.countDeadLetters(handle.name, max),
+    rows: Effect.fnUntraced(function* ({ cursor, search }) {
       const after = cursor === undefined ? undefined : yield* letterOf(cursor)
-      const rows = (yield* InspectTopics.deadLetters(handle, limit + 1, after)).map((letter) => {
+      const rows = (yield* InspectTopics.deadLetters(handle, limit + 1, after, search)).map((letter) => {
         const [{ stamp, subscription }, row] = [letter, rowBy(fields)(letter)]
         return {
           ...row,
           id: JSON.stringify([subscription, stamp.version, stamp.index]),
-          cells: { subscription, ...row.cells }
+          cells: { subscription, message: InspectTopics.idOf(stamp), ...row.cells }
         }
       })
       return pageOf(rows)
@@ -233,16 +239,34 @@ const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): Re
   ]
 }
 
-/** The dashboard counts the tuples of a space up to this number. */
-const maxCountedTuples = 1_000
-
 /** Returns the tabs of a space. Unlike `spaceSections`, this need not open the space. */
-export const summarizeSpace = (name: string, actions: Summary["actions"], isEmpty: boolean): Read<Array<Summary>> =>
-  Effect.map(isEmpty ? Effect.succeed({ count: 0 }) : SpaceStatus.countAvailable(name, maxCountedTuples), (counted) => [
-    { name: "available", ...counted, actions: [] },
-    { name: "delayed", actions: [], mayRetryDelayed: actions.includes("retry") },
-    ...["leased", "dead", "takers"].map((name) => ({ name, actions: name === "dead" ? actions : [] }))
-  ])
+export const summarizeSpace = (
+  name: string,
+  actions: Summary["actions"],
+  maxCounted: number,
+  isEmpty: boolean
+): Read<Array<Summary>> => {
+  const keys = SpaceStatus.keysOf(name)
+  // Takes may wait in a space that is empty.
+  const tab = (name: string, count: typeof InspectItems.countLive, prefix: Key, rest?: Partial<Summary>) =>
+    Effect.map(
+      isEmpty && prefix !== keys.tickets ? Effect.succeed({ count: 0 }) : count(keysWithin(prefix), maxCounted),
+      (counted): Summary => ({
+        name,
+        ...counted,
+        actions: [],
+        ...rest
+      })
+    )
+  const tabs = [
+    tab("available", InspectItems.countLive, keys.tuples),
+    tab("delayed", InspectItems.countLive, keys.delayed, { mayRetryDelayed: actions.includes("retry") }),
+    tab("leased", InspectItems.countCells, keys.inFlight),
+    tab("dead", InspectItems.countCells, keys.dead, { actions }),
+    tab("takers", InspectItems.countCells, keys.tickets)
+  ]
+  return Effect.all(tabs, { concurrency: tabs.length })
+}
 
 /** Converts one field of a template to JSON. */
 const fieldToJson = (value: unknown): Schema.Json =>
@@ -283,8 +307,16 @@ const queueSections = (
   const waiting = Effect.map(waitingIn(entry, limit + 1), (found) =>
     firstPageOnly(found.map((each, i) => ({ ...rowBy(fields)(each), cells: { position: i + 1 } })))
   )
+  const { base, queueCells } = Description.of(queue)!
+  const cells = queueCells!
+  const counts: Readonly<Record<string, Section["count"]>> = {
+    delayed: (max) =>
+      Effect.flatMap(InspectItems.delayedRanges(base, cells), ({ later }) => InspectItems.countLive(later, max)),
+    leased: (max) => InspectItems.countCells(keysWithin(cells.inFlight), max),
+    dead: (max) => InspectItems.countCells(keysWithin(cells.dead), max)
+  }
   return [
-    { name: "waiting", count: queue.size, rows: () => waiting },
-    ...workSections(workOfQueue(entry), fields, holders)
+    { name: "waiting", count: (max) => InspectItems.countWaiting(base, cells, queue.size, max), rows: () => waiting },
+    ...workSections(workOfQueue(entry), fields, holders).map((each) => ({ ...each, count: counts[each.name] }))
   ]
 }

@@ -34,7 +34,8 @@ import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames } from "./processes.ts"
 import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
-import { collectionOf, makeAdminReads, statusOf, subscriptionsOf } from "./status.ts"
+import { collectionOf, makeAdminReads, statusOf } from "./status.ts"
+import { subscriptionsOf } from "./topics.ts"
 import {
   type EntryOf,
   mayRead,

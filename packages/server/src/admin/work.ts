@@ -43,7 +43,7 @@ export interface Work extends Pick<Catalog.Entry, "toJson"> {
 }
 
 const delayedUnder = (base: Collection<unknown>, prefix: Key, limit: number, after: Key | undefined) =>
-  Effect.map(InspectItems.listed(base, prefix, limit, after), (found) =>
+  Effect.map(InspectItems.unexpiredListed(base, prefix, limit, after), (found) =>
     found.map((each) => ({ ...each, dueMillis: InspectItems.dueMillisOf(each.key, prefix) }))
   )
 

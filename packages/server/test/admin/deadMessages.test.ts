@@ -69,15 +69,17 @@ test("the dashboard lists those of all subscriptions in pages, and only a writer
   const dead = { collection: "news", section: "dead" }
   const first = yield* ada["Admin.rows"](dead)
   const rows = [...first.rows, ...(yield* ada["Admin.rows"]({ ...dead, cursor: first.next! })).rows]
-  expect(rows.map(({ cells }) => cells).slice(59)).toEqual([
+  expect(rows.map(({ cells }) => cells).slice(59)).toMatchObject([
     { subscription: "audit", deliveries: 1, error: "no" },
     ...Array.from("abc", () => ({ subscription: "mail", deliveries: 1, error: "syntax error" }))
   ])
   expect(JSON.stringify(rows)).not.toContain("hunter2")
-  // Other problems depend on the clock, such as the failures that a process reports.
+  const ofMail = yield* ada["Admin.rows"]({ ...dead, search: "mail" })
+  expect(ofMail.rows).toEqual(rows.slice(60))
+  // A slow machine makes "mail" overdue. The failures that its server reports meanwhile add no problem.
   const { problems } = yield* ada["Admin.status"]()
-  expect(problems.filter(({ list }) => list === "dead")).toMatchObject([
-    { name: "audit", message: "at least 50 dead letters", list: "dead" },
+  expect(problems.filter(({ kind }) => kind === "failing")).toMatchObject([
+    { name: "audit", message: "60 dead letters", list: "dead" },
     { name: "mail", message: "3 dead letters", list: "dead" }
   ])
   const retry = { ...dead, id: rows[61]!.id, action: "retry" } as const

@@ -1,5 +1,5 @@
 /**
- * Returns how many tuples a tuple space in a store has, and which takes wait. It needs only the name of the space, not
+ * Returns how old the tuples of a space in a store are, and which takes wait. It needs only the name of the space, not
  * its definition, so web pages and command lines can show any space.
  */
 import type * as Effect from "effect/Effect"
@@ -15,19 +15,6 @@ import type { Interest } from "../TupleSpace.ts"
 
 export const keysOf = (name: string): SpaceKeys =>
   new SpaceKeys({ items: encode([name, true]), index: encode([name, false]), meta: encode([name, null]) })
-
-/**
- * Counts the available tuples among the first `limit`. A space has no counter of them, so each is read. `hasMore` says
- * that the count has stopped at the limit.
- */
-export const countAvailable = (
-  name: string,
-  limit: number
-): Effect.Effect<{ readonly count: number; readonly hasMore: boolean }, StoreError, Store> =>
-  Operation.make(Store, `${name}.status`, (tx) => {
-    const first = tx.peek(rangeOf(keysOf(name).tuples, limit))
-    return { count: first.filter(({ value }) => !isExpiredNow(tx, value)).length, hasMore: first.length === limit }
-  })
 
 /** Returns the takes that wait, in the order of their arrival. Reads that wait are known only to their processes. */
 export const takersOf = (name: string): Effect.Effect<ReadonlyArray<Interest>, StoreError, Store> =>

@@ -10,7 +10,7 @@ import type { Collection } from "../../data/collections/base/Collection.ts"
 import * as Description from "../../data/collections/base/Description.ts"
 import { liveItems } from "../../data/collections/base/Items.ts"
 import { planPage } from "../../data/collections/map/ranges/pages.ts"
-import { Backlog, lettersOf } from "../../data/collections/topic/Backlog.ts"
+import { Backlog, lettersOf, type Unread } from "../../data/collections/topic/Backlog.ts"
 import {
   type Cursor,
   cursorOf,
@@ -21,22 +21,35 @@ import {
 import type { Subscription } from "../../data/collections/topic/DTopic.ts"
 import { idOf } from "../../data/collections/topic/messageIds.ts"
 import { SubscriptionCells } from "../../data/collections/topic/SubscriptionCells.ts"
+import { invalidInput } from "../../backend/errors.ts"
 import { checkLimit } from "../../data/leases/DeadLetters.ts"
-import { keysWithin, prefixEnd, type Stamp, successor } from "../../core/keys/Key.ts"
-import { encodePart } from "../../core/keys/KeyCodec.ts"
+import { type Key, keysWithin, prefixEnd, Stamp, successor } from "../../core/keys/Key.ts"
+import { encode, encodePart } from "../../core/keys/KeyCodec.ts"
 import { decodePart } from "../../core/keys/KeyDecode.ts"
-import type { TxView } from "../../stm/kernel/TxView.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { inSmallSteps } from "../../stm/store/StepLimit.ts"
 import type { Store } from "../../stm/store/Store.ts"
-import { type Found, listed, maxItems, summarizeItem } from "./items.ts"
+import { type Counted, countCells, countLive, type Found, listed, maxItems, summarizeItem } from "./items.ts"
+import { maxDead, scan, type Scanned } from "./scan.ts"
+
+export { idOf }
+
+export interface Message {
+  readonly id: string
+  readonly publishedMillis: number | undefined
+  readonly value: Result.Result<unknown, StoreError>
+}
 
 export interface Messages {
-  readonly messages: ReadonlyArray<{
-    readonly publishedMillis: number | undefined
-    readonly value: Result.Result<unknown, StoreError>
-  }>
+  readonly messages: ReadonlyArray<Message>
   readonly next: string | undefined
 }
+
+const messageOf = (base: Collection<any>, tx: TxView, { key, value }: Item, cursor: Cursor): Message => ({
+  id: idOf(positionOf(cursor)),
+  publishedMillis: publishedMillisOf(cursor),
+  value: base.values.decodeOrError(tx, value, key)
+})
 
 /** Returns a page of messages, the newest first. `cursor` is `next` of the page before. Reads `limit` + 1 messages. */
 export const newest = (
@@ -51,13 +64,37 @@ export const newest = (
       const range = { start: items, end: prefixEnd(items), limit: most, reverse: true }
       const { cells, pageOf } = planPage({ label: `topic ${JSON.stringify(name)}`, prefix: items }, range, { cursor })
       const { entries, next } = pageOf(liveItems(base, tx, cells))
-      const messages = entries.map(({ key, value }) => ({
-        publishedMillis: publishedMillisOf(key.slice(items.length)),
-        value: base.values.decodeOrError(tx, value, key)
-      }))
-      return { messages, next }
+      return { messages: entries.map((item) => messageOf(base, tx, item, item.key.slice(items.length))), next }
     })
   )
+}
+
+const stampOfId = (id: string): Stamp => {
+  const [, version, index] = /^(\d{1,16})\.(\d{1,5})$/.exec(id)?.map(Number) ?? []
+  if (Number.isSafeInteger(version) && index! <= 0xffff) return new Stamp(version!, index!)
+  throw invalidInput(`${JSON.stringify(id)} is not the id of a message. An id looks like 12.0`)
+}
+
+/** Returns the message with an id. If the topic has lost it, a subscription may still have it as a letter. */
+export const message = (topic: object, id: string): Effect.Effect<Message | undefined, StoreError, Store> => {
+  const { base } = Description.of(topic)!
+  return base.operation("message", (tx) => {
+    const stamp = encodePart(stampOfId(id))
+    const rangeUnder = (prefix: Key) => ({ start: prefix + stamp, end: prefixEnd(prefix + stamp), limit: 1 })
+    const firstUnder = (prefixes: ReadonlyArray<Key>) => {
+      tx.prefetch([], prefixes.map(rangeUnder))
+      return prefixes.flatMap((prefix) =>
+        liveItems(base, tx, rangeUnder(prefix)).map((item) => messageOf(base, tx, item, item.key.slice(prefix.length)))
+      )[0]
+    }
+    const prefix = subscriptionPrefixOf(base.index)
+    const letters = () =>
+      tx.peek(keysWithin(prefix)).flatMap(({ key }) => {
+        const { dead, retried } = new Backlog(base.name, String(decodePart(key, prefix.length).part))
+        return [retried, dead]
+      })
+    return firstUnder([base.items]) ?? firstUnder(letters())
+  })
 }
 
 /** Returns the first retried letters of a subscription, and then its messages after `cursor`. */
@@ -70,8 +107,12 @@ const unreadIn = (base: Collection<any>, tx: TxView, subscription: string, curso
   const others = next ? tx.range({ ...keysWithin(backlog.retried), limit }).filter(({ key }) => key !== next.key) : []
   return [
     ...(next ? [next] : []),
-    ...others.map((item) => ({ ...item, cursor: item.key.slice(backlog.retried.length) })),
-    ...liveItems(base, tx, range).map((item) => ({ ...item, cursor: item.key.slice(items.length) }))
+    ...others.map((item): Unread => ({ ...item, slot: "letter", cursor: item.key.slice(backlog.retried.length) })),
+    ...liveItems(base, tx, range).map((item): Unread => ({
+      ...item,
+      slot: "message",
+      cursor: item.key.slice(items.length)
+    }))
   ].slice(0, limit)
 }
 
@@ -80,18 +121,13 @@ export const unread = (
   topic: object,
   subscription: string,
   limit: number
-): Effect.Effect<
-  ReadonlyArray<{ readonly id: string; readonly value: Result.Result<unknown, StoreError> }>,
-  StoreError,
-  Store
-> => {
+): Effect.Effect<ReadonlyArray<Message>, StoreError, Store> => {
   const { base } = Description.of(topic)!
   return base.operation("unread", (tx) => {
     const cursor = new SubscriptionCells(base).cursorIn(tx, subscription)
-    return unreadIn(base, tx, subscription, cursor, checkLimit(limit)).map(({ cursor, key, value }) => ({
-      id: idOf(positionOf(cursor)),
-      value: base.values.decodeOrError(tx, value, key)
-    }))
+    return unreadIn(base, tx, subscription, cursor, checkLimit(limit)).map((each) =>
+      messageOf(base, tx, each, each.cursor)
+    )
   })
 }
 
@@ -102,39 +138,54 @@ export const deadLettersOf = (
 ): Pick<Subscription<unknown>, "deadLetters" | "retryDeadLetters" | "removeDeadLetters"> =>
   new SubscriptionCells(Description.of(topic)!.base).deadLettersOf<unknown>(subscription)
 
-/** Returns a page of the dead letters of all subscriptions, in the order of their names. */
+/** Returns a page of the dead letters of all subscriptions in the order of their names, or of `only` one. */
 export const deadLetters = (
   topic: object,
   limit: number,
-  after?: { readonly subscription: string; readonly stamp: Stamp }
+  after?: { readonly subscription: string; readonly stamp: Stamp },
+  only?: string
 ) => {
   const { base } = Description.of(topic)!
   const prefix = lettersOf(base.name, "dead")
   return Effect.map(
-    listed(base, prefix, limit, after && prefix + encodePart(after.subscription) + encodePart(after.stamp)),
+    listed(
+      base,
+      only === undefined ? prefix : prefix + encodePart(only),
+      limit,
+      after && prefix + encodePart(after.subscription) + encodePart(after.stamp)
+    ),
     (found) => found.map((each) => ({ ...each, subscription: String(decodePart(each.key, prefix.length).part) }))
   )
 }
 
-/** Returns the first dead letters of each subscription that has any, for `weft problems`. It decodes no value. */
-export const firstDeadLetters = Effect.fnUntraced(function* (
-  topic: object,
+export const countMessages = (name: string, limit: number): Effect.Effect<Counted, StoreError, Store> =>
+  countLive(keysWithin(encode([name, true])), limit)
+
+export const countDeadLetters = (name: string, limit: number): Effect.Effect<Counted, StoreError, Store> =>
+  countCells(keysWithin(lettersOf(name, "dead")), limit)
+
+/**
+ * Returns the dead letters of each subscription that has any, for `weft problems`. It decodes no value. After `maxDead`
+ * letters, it reads only the first few of each further subscription.
+ */
+export const deadBySubscription = Effect.fnUntraced(function* (
+  name: string,
   maxSubscriptions: number
-): Effect.fn.Return<ReadonlyMap<string, ReadonlyArray<Found>>, StoreError, Store> {
-  const { base } = Description.of(topic)!
-  const prefix = lettersOf(base.name, "dead")
-  const found = new Map<string, ReadonlyArray<Found>>()
-  for (let start = prefix; found.size < maxSubscriptions;) {
-    const range = { start, end: prefixEnd(prefix) }
-    const page = yield* inSmallSteps(maxItems, (limit) =>
-      base.operation("inspect", (tx) => tx.peek({ ...range, limit }))
-    )
-    if (page.length === 0) break
-    const { next, part } = decodePart(page[0]!.key, prefix.length)
-    start = prefixEnd(page[0]!.key.slice(0, next))
-    found.set(String(part), page.filter(({ key }) => key < start).map(summarizeItem))
+): Effect.fn.Return<ReadonlyMap<string, Scanned<Found>>, StoreError, Store> {
+  const prefix = lettersOf(name, "dead")
+  const all = new Map<string, Scanned<Found>>()
+  for (let [start, limit] = [prefix, maxDead]; all.size < maxSubscriptions; limit = maxItems) {
+    const { found, hasMore } = yield* scan({ start, end: prefixEnd(prefix), limit }, (item) => ({
+      ...summarizeItem(item),
+      subscription: String(decodePart(item.key, prefix.length).part)
+    }))
+    const last = found.at(-1)?.subscription
+    for (const [subscription, letters] of Map.groupBy(found, (each) => each.subscription))
+      all.set(subscription, { found: letters, hasMore: hasMore && subscription === last })
+    if (!hasMore) break
+    start = prefixEnd(prefix + encodePart(last!))
   }
-  return found
+  return all
 })
 
 export interface Lag {
@@ -147,6 +198,8 @@ export interface Lag {
   readonly next: string | undefined
   /** When it was published. */
   readonly oldestMillis: number | undefined
+  /** Set if a handler has failed on it. Only workers count their `times`. An earlier release stores no `error`. */
+  readonly failure: { readonly times: number; readonly error: string | undefined } | undefined
 }
 
 /**
@@ -176,12 +229,15 @@ export const lags = (
             const subscription = String(decodePart(key, prefix.length).part)
             const unread = unreadIn(base, tx, subscription, cursor, limit)
             const first = unread[0]?.cursor
+            const { error, failures = 0 } =
+              (unread[0] && new Backlog(base.name, subscription).countOf(tx, unread[0])) ?? {}
             return {
               subscription,
               unread: unread.length,
               hasMore: unread.length === limit,
               next: first === undefined ? undefined : idOf(positionOf(first)),
-              oldestMillis: first === undefined ? undefined : publishedMillisOf(first)
+              oldestMillis: first === undefined ? undefined : publishedMillisOf(first),
+              failure: failures > 0 || error !== undefined ? { times: failures, error } : undefined
             }
           })
         ),

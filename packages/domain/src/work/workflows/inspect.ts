@@ -28,7 +28,7 @@ import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
 import { checkedKey } from "./stored/scheduling.ts"
 import { awaited, describe, maxWaitsFor, resultOf, timelineOf, notUndone } from "./stored/timeline.ts"
-import { listLengthsOf } from "../jobs/inbox/countJobs.ts"
+import { listLengthsOf, retriesOf } from "../jobs/inbox/countJobs.ts"
 
 export { isSleep } from "./stored/Executions.ts"
 
@@ -39,6 +39,13 @@ export { isSleep } from "./stored/Executions.ts"
 export type State = "ready" | "running" | "suspended" | "stalled" | "failed" | "ended"
 
 type Job = DJobs.Job<Suspension>
+
+/** What tells whether and why the runs of a job fail. */
+interface Run {
+  readonly state: string
+  readonly failure?: string | undefined
+  readonly startedMillis?: number | undefined
+}
 
 /** A workflow of which an execution was started in this store. */
 export interface Found {
@@ -84,7 +91,7 @@ export const mapsOf = (workflows: ReadonlyArray<Found>): ReadonlySet<string> =>
  * execution must not look healthy then. So an active job whose last run has failed counts, too, unless the current run
  * has lasted longer than the longest backoff. Such a run has probably overcome the cause.
  */
-const isStalled = ({ failure, startedMillis = 0, state }: Job, nowMillis: number): boolean =>
+const isStalled = ({ failure, startedMillis = 0, state }: Run, nowMillis: number): boolean =>
   failure !== undefined && (state === "delayed" || (state === "active" && nowMillis - startedMillis < maxBackoffMillis))
 
 /** An interrupt during a run adds a job, which is blocked until that run ends. Any other waits for its group. */
@@ -109,41 +116,30 @@ const filters: Readonly<Record<Exclude<State, "ended">, DJobs.Filter<Suspension>
   failed: { state: ["dead", "cancelled"] }
 }
 
-/** Stalled executions are counted up to this many. The others count as suspended. */
-export const maxStalled = 1_000
+/** A search among blocked or overdue executions looks at this many. */
+const maxSearched = 1_000
 
 /**
- * Counts the executions in each state. Also returns two jobs as examples: of a failed execution, and of the stalled
- * execution that has failed most often.
+ * Counts the executions in each state. Also returns the jobs of the stalled ones that are in a retry now.
  *
- * Stalled and suspended executions both have delayed jobs, and there may be millions of suspended ones. A stalled job
- * is always due within its backoff, so this looks only among the jobs that are due about now.
+ * Stalled and suspended executions both have delayed jobs. The queue counts those that have failed.
  */
 export const summaryOf = Effect.fnUntraced(function* ({ executions, tag }: Found) {
   const [queue, nowMillis] = [executions.queue(tag), yield* now]
-  const ready = { from: nowMillis - maxBackoffMillis, before: nowMillis + 2 * maxBackoffMillis }
-  const [jobs, active, delayed] = yield* Effect.all(
-    [
-      listLengthsOf(queue),
-      queue.list({ state: "active", error: true }, { limit: maxStalled }),
-      queue.list({ state: "delayed", error: true, ready }, { limit: maxStalled })
-    ],
-    together
+  const [jobs, { active, failing }] = yield* Effect.all([listLengthsOf(queue), retriesOf(queue)], together)
+  const retrying = active.filter(({ metadata }) =>
+    isStalled({ ...metadata, startedMillis: metadata.started }, nowMillis)
   )
-  const retrying = active.filter((job) => isStalled(job, nowMillis))
-  // These reads are no snapshot, so a job may be in both lists.
-  const stalled = [...new Map([...retrying, ...delayed].map((job) => [job.id, job])).values()]
   // The jobs that follow a run come before the blocked queues of the groups.
-  const blocked = jobs.blocked > 0 && jobs.active > 0 ? yield* queue.list("blocked", { limit: maxStalled }) : []
+  const blocked = jobs.blocked > 0 && jobs.active > 0 ? yield* queue.list("blocked", { limit: maxSearched }) : []
   const counts = {
     ready: jobs.waiting + jobs.blocked - blocked.filter(followsRun).length,
     running: Math.max(0, jobs.active - retrying.length),
-    suspended: Math.max(0, jobs.delayed - delayed.length),
-    stalled: Math.min(stalled.length, maxStalled),
+    suspended: Math.max(0, jobs.delayed - failing),
+    stalled: failing + retrying.length,
     failed: jobs.dead + jobs.cancelled
   }
-  const [firstFailed] = counts.failed === 0 ? [] : yield* queue.list(filters.failed, { limit: 1 })
-  return { counts, firstFailed, worstStall: stalled.sort((a, b) => b.attempts - a.attempts).at(0) }
+  return { counts, retrying }
 })
 
 /**
@@ -183,11 +179,11 @@ export const recentDefects = Effect.fnUntraced(function* (found: Found) {
 
 /**
  * Counts the executions that have waited longer than `settleTime` for a step, a child or an item to stop, up to
- * `maxStalled`, and describes the oldest wait.
+ * `maxSearched`, and describes the oldest wait.
  */
 export const overdue = Effect.fnUntraced(function* ({ executions, tag }: Found) {
   const nowMillis = yield* now
-  const all = yield* executions.overdue.entries({ prefix: [tag], limit: maxStalled })
+  const all = yield* executions.overdue.entries({ prefix: [tag], limit: maxSearched })
   const late = all.filter(([, { at }]) => at <= nowMillis).sort(([, a], [, b]) => a.at - b.at)
   // The cast is right, because the kind of an entry says what it has.
   return late[0] && { count: late.length, id: late[0][0][1], what: describe(late[0][1].value as string) }
@@ -212,7 +208,7 @@ export const waitsFor = ({ executions, tag }: Found, id: string) =>
 const preamble = /^\w+: Execution \S+ of workflow ".*?" (has failed, and waits [^.]*\. |has stalled, because |has )?/
 
 /** Returns the cause of a stall or a failure. */
-export const whyFailed = (job: Job | undefined): string | undefined =>
+export const whyFailed = (job: Run | undefined): string | undefined =>
   job === undefined || job.state === "cancelled"
     ? `Its job was ${job ? "cancelled" : "removed"}. Resume or interrupt the execution`
     : job.failure?.replace(preamble, "")

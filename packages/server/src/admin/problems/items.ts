@@ -1,16 +1,12 @@
-/**
- * Finds the queues, tuple spaces and subscriptions of topics that fail or are overdue. `questions.ts` has the rules.
- */
+/** Finds the queues and tuple spaces that fail or are overdue. `questions.ts` has the rules. */
 import * as Effect from "effect/Effect"
-import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
 import type { Stats } from "@weft/domain/core/reports/Stats"
-import { InspectItems, shellWord } from "@weft/domain/internal"
+import { InspectItems, type Scanned, shellWord } from "@weft/domain/internal"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
-import type { Problem, Subscription } from "../../protocol/operators/AdminResponses.ts"
-import { lockArguments } from "../lockPaths.ts"
 import { minutes, plural } from "../words.ts"
+import { failuresOf } from "./causes.ts"
 import type { CheckContext } from "./CheckContext.ts"
-import { type Track, usualItemWait, usualRun, usualWait } from "./Past.ts"
+import { type Track, usualItemWait, usualRun } from "./Past.ts"
 import {
   problemsAbout,
   type Finding,
@@ -24,7 +20,9 @@ import {
   overdue,
   checkRecurring,
   tolerances,
-  withLatency
+  withAdvice,
+  withLatency,
+  withoutCulprit
 } from "./questions.ts"
 
 /**
@@ -110,34 +108,55 @@ const isStillFull = Effect.fnUntraced(function* ({ past }: CheckContext, collect
   return (yield* InspectItems.count(collection)) > Number(detail)
 })
 
-const withAdvice = (finding: Finding, advice: string): Finding => ({
-  ...finding,
-  detail: finding.detail === undefined ? advice : `${finding.detail}. ${advice}`
-})
+const hasFailed = ({ failure }: InspectItems.Found): boolean => failure !== undefined
 
 /** Finds items that fail each time. The reports of handlers don't show them while other items succeed. */
 const checkRedeliveries = ({ delayed }: InspectItems.Items, noun: string): Finding | undefined => {
-  const failing = delayed.filter(({ failure }) => failure !== undefined)
-  const [worst] = failing.toSorted((a, b) => b.deliveries! - a.deliveries!)
+  const failing = delayed.filter(hasFailed).toSorted((a, b) => b.deliveries! - a.deliveries!)
   const subject = () => `${delayed.length === InspectItems.maxItems ? "at least " : ""}${plural(failing.length, noun)}`
-  const finding = worst && keepFailing(failing.length, worst.deliveries!, subject)
-  return finding && { ...finding, ...causeOf(worst!.failure) }
+  const finding = keepFailing(failing.length, failing[0]?.deliveries ?? 0, subject)
+  return (
+    finding && {
+      ...finding,
+      ...failuresOf(failing, ({ failure }) => failure).describe(finding.message, failing.length)
+    }
+  )
 }
 
-const deadLetters = (
-  dead: ReadonlyArray<InspectItems.Found>,
+export const deadLetters = (
+  { found, hasMore }: Scanned<InspectItems.Found>,
   track: Track | undefined,
   nowMillis: number,
   more = ""
 ): Finding => {
-  const failure = dead.at(-1)?.failure
-  return {
-    kind: "failing",
-    level: "error",
-    list: "dead",
-    message: `${dead.length === InspectItems.maxItems ? "at least " : ""}${plural(dead.length, "dead letter")}${more}`,
-    ...(failure === undefined ? track && lastFault(track, nowMillis) : causeOf(failure))
+  const { describe } = failuresOf(found.toReversed(), ({ failure }) => failure)
+  const why = describe(`${hasMore ? "at least " : ""}${plural(found.length, "dead letter")}`, found.length)
+  const reported = why.cause === undefined && track && lastFault(track, nowMillis)
+  return { kind: "failing", level: "error", list: "dead", ...why, ...reported, message: why.message + more }
+}
+
+/** Finds failing handlers, and the list with what they fail on. */
+const checkFailures = (
+  { nowMillis, past }: CheckContext,
+  collection: string,
+  items: InspectItems.Items,
+  noun: "item" | "tuple"
+) => {
+  const { delayed, inFlight, waiting } = items
+  const finding =
+    checkFailing(past.of("handler", collection), tolerances.item, nowMillis) ?? checkRedeliveries(items, noun)
+  if (finding === undefined || waiting.length + inFlight.length === 0) return undefined
+  // The dashboard lists the due items of a queue as waiting, but the due tuples of a space as delayed.
+  const { due = [], inBackoff = [] } = Object.groupBy(delayed.filter(hasFailed), ({ dueMillis }) =>
+    noun === "item" && dueMillis! <= nowMillis ? "due" : "inBackoff"
+  )
+  if (inBackoff.length > 0) {
+    const command = `weft ${noun === "tuple" ? "tuple" : "queue"} retry-delayed ${shellWord(collection)}`
+    const others = due.length > 0 ? `The waiting items include ${due.length} that failed. ` : ""
+    return { ...withAdvice(finding, `${others}\`${command}\` ends the backoffs`), list: "delayed" }
   }
+  if (due.length > 0 || waiting.some(hasFailed)) return { ...finding, list: noun === "item" ? "waiting" : "available" }
+  return inFlight.some(({ hasFailed }) => hasFailed) ? { ...finding, list: "leased" } : withoutCulprit(finding, noun)
 }
 
 /**
@@ -148,34 +167,26 @@ const checkHandlers = Effect.fnUntraced(function* (
   context: CheckContext,
   collection: string,
   items: InspectItems.Items,
-  noun: string,
+  noun: "item" | "tuple",
   hasBacklog: boolean
 ) {
   const { nowMillis, past } = context
   const { dead, inFlight } = items
   const track = past.of("handler", collection)
-  const isBlocking =
-    dead.length > 0 && inFlight.length === 0 && !hasBacklog && (yield* isStillFull(context, collection))
+  const hasDead = dead.found.length > 0
+  const isBlocking = hasDead && inFlight.length === 0 && !hasBacklog && (yield* isStillFull(context, collection))
   const blocking = isBlocking ? ". It is full, and blocks producers until dead letters are retried or removed" : ""
-  const failing =
-    items.waiting.length + inFlight.length > 0 &&
-    (checkFailing(track, tolerances.item, nowMillis) ?? checkRedeliveries(items, noun))
-  // The dashboard lists the due items of a queue as waiting, but the due tuples of a space as delayed.
-  const isInBackoff = items.delayed.some(
-    ({ dueMillis, failure }) => failure !== undefined && (noun === "tuple" || dueMillis! > nowMillis)
-  )
-  const command = `weft ${noun === "tuple" ? "tuple" : "queue"} retry-delayed ${shellWord(collection)}`
-  const endBackoffs = `\`${command}\` ends the backoffs`
+  const hanging = inFlight.length > 0 && checkHanging(track, "handler", nowMillis)
   return [
-    dead.length > 0 && deadLetters(dead, track, nowMillis, blocking),
-    failing && isInBackoff ? { ...withAdvice(failing, endBackoffs), list: "delayed" } : failing,
+    hasDead && deadLetters(dead, track, nowMillis, blocking),
+    checkFailures(context, collection, items, noun),
     unreadable(context, collection, noun),
-    inFlight.length > 0 && checkHanging(track, "handler", nowMillis),
+    hanging && { ...hanging, list: "leased" },
     yield* heldTooLong(context, collection, inFlight, noun)
   ]
 })
 
-const isIdle = (takes: Track | undefined, nowMillis: number): boolean =>
+export const isIdle = (takes: Track | undefined, nowMillis: number): boolean =>
   isLate(nowMillis - (takes?.total.course?.lastMillis ?? -Infinity))
 
 const checkLateItem = Effect.fnUntraced(function* (
@@ -189,6 +200,7 @@ const checkLateItem = Effect.fnUntraced(function* (
   const millis = yield* ageOf(context, collection, item)
   if (!isLate(millis, usualItemWait(offers, takes))) return undefined
   return overdue(`${noun}s are ${minutes(millis)} late`, {
+    list: noun === "item" ? "waiting" : item.dueMillis === undefined ? "available" : "delayed",
     cause: causeOf(item.failure).cause,
     detail: isIdle(takes, context.nowMillis)
       ? "Nothing is taking them. Check that a consumer is running"
@@ -242,46 +254,3 @@ export const spaceProblems = Effect.fnUntraced(function* (context: CheckContext,
   }
   return problems
 })
-
-/**
- * Finds the problems of a topic's subscriptions. One that is stuck is reported beside its dead letters, because those may
- * be old.
- */
-export const topicProblems = (
-  context: CheckContext,
-  collection: string,
-  subscriptions: ReadonlyArray<Subscription>,
-  dead: ReadonlyMap<string, ReadonlyArray<InspectItems.Found>>
-): ReadonlyArray<Problem> => [
-  ...Array.from(dead, ([name, letters]): Problem => {
-    const finding = deadLetters(letters, context.past.of("handler", collection, name), context.nowMillis)
-    const advice = `\`weft topic list ${shellWord(collection)} ${shellWord(name)} --dead\` lists them`
-    return { subject: "subscription", collection, name, ...withAdvice(finding, advice) }
-  }),
-  ...subscriptions.flatMap((each) => subscriptionProblems(context, collection, each))
-]
-
-const subscriptionProblems = (
-  { nowMillis, past }: CheckContext,
-  collection: string,
-  { lagMillis, name, next }: Subscription
-): ReadonlyArray<Problem> => {
-  if (lagMillis === undefined) return []
-  const track = past.of("handler", collection, name)
-  const takes = past.of("take", collection, name)
-  const isBehind = isLate(lagMillis, usualWait(takes, nowMillis))
-  const detail = isIdle(takes, nowMillis)
-    ? "It is not taking messages. Check that it is running"
-    : withLatency("It can't keep up", track ? [track] : [], nowMillis)
-  const why = track?.total.course?.streak ? lastFault(track, nowMillis) : { detail }
-  const failing = checkFailing(track, tolerances.subscription, nowMillis)
-  const hanging = checkHanging(track, "handler", nowMillis)
-  const skip = `\`weft topic skip ${shellWord(collection)} ${shellWord(name)} ${next}\` skips its next message`
-  // The message of a hanging handler may have been skipped already, so the next one may be innocent.
-  const interrupt = `\`weft lock free ${lockArguments([name], topicTreePrefix + collection)} --yes\` interrupts a worker's handler`
-  const behind = isBehind && withAdvice(overdue(`is ${minutes(lagMillis)} behind`, why), `Its next message is ${next}`)
-  return problemsAbout(
-    { subject: "subscription", collection, name },
-    (failing && withAdvice(failing, skip)) ?? (hanging && withAdvice(hanging, interrupt)) ?? behind
-  )
-}

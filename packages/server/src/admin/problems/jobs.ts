@@ -3,11 +3,12 @@
  * `questions.ts` has the rules.
  */
 import * as Effect from "effect/Effect"
-import { InspectJobs } from "@weft/domain/internal"
+import type { InspectJobs } from "@weft/domain/internal"
 import type { Problem, Queue } from "../../protocol/operators/AdminResponses.ts"
 import { minutes, plural } from "../words.ts"
 import { unreadable } from "./items.ts"
 import type { CheckContext } from "./CheckContext.ts"
+import { deadJobProblems, whyJobsFailed } from "./deadJobs.ts"
 import { hourMillis, recentMillis, usualRun, usualWait } from "./Past.ts"
 import {
   problemsAbout,
@@ -23,7 +24,8 @@ import {
   checkRecurring,
   tolerances,
   describeUsualRun,
-  withLatency
+  withLatency,
+  withoutCulprit
 } from "./questions.ts"
 
 type Jobs = ReadonlyArray<InspectJobs.Job>
@@ -44,56 +46,33 @@ const manyPostponements = 10
 
 const jobsNamed = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metadata }) => metadata.name === name)
 
-/**
- * Formats the number of jobs with one name, as in "at least 3 dead jobs". `sample` has some or all of the `total` jobs
- * in a state, and `matching` has the sampled jobs with that name.
- */
-const formatCount = (matching: Jobs, sample: Jobs, total: number, noun: string): string => {
-  if (matching.length === sample.length && matching[0]!.metadata.name === undefined)
-    return plural(Math.max(total, matching.length), noun)
-  return `${sample.length < total ? "at least " : ""}${plural(matching.length, noun)}`
-}
+/** Returns the list of the dashboard that has a job. */
+const listOf = ({ metadata: { failure, state } }: InspectJobs.Job): string =>
+  state !== "delayed" ? state : failure === undefined ? "planned" : "failing"
 
-const whyFailed = (queue: string, job: InspectJobs.Job) =>
-  Effect.map(InspectJobs.failedIn(queue, job), (process) =>
-    causeOf(job.metadata.failure, `Job ${JSON.stringify(job.id)}${process === undefined ? "" : ` in ${process}`}`)
+/** Finds the jobs with one name that wait for a retry too often. The sample may have only some of them. */
+const checkRetries = Effect.fnUntraced(function* ({ queue, sample }: JobFacts, name: string | undefined) {
+  const failing = jobsNamed(sample.failing, name)
+  const isWholeList = name === undefined && failing.length === sample.failing.length
+  const total = isWholeList ? Math.max(queue.failing, failing.length) : failing.length
+  const subject = () =>
+    `${!isWholeList && sample.failing.length < queue.failing ? "at least " : ""}${plural(total, "job")}`
+  const finding = keepFailing(failing.length, failing[0]?.metadata.logged ?? 0, subject)
+  return (
+    finding && { ...finding, list: "failing", ...(yield* whyJobsFailed(queue.name, failing, finding.message, total)) }
   )
+})
 
-/**
- * Finds the failures of the jobs with one name. It looks at the stored jobs first, because they have more detail than
- * the statistics that processes report. These reports count only if the stored jobs show no problem.
- */
-const failures = Effect.fnUntraced(function* ({ nowMillis, past, queue, sample }: JobFacts, name: string | undefined) {
-  const [dead, failing] = [jobsNamed(sample.dead, name), jobsNamed(sample.failing, name)]
-  const findings: Array<Finding> = []
-  if (dead.length > 0) {
-    const message = formatCount(dead, sample.dead, queue.counts.dead, "dead job")
-    findings.push({
-      kind: "failing",
-      level: "error",
-      list: "dead",
-      message,
-      ...(yield* whyFailed(queue.name, dead[0]!))
-    })
-  }
-  const repeated = keepFailing(failing.length, failing[0]?.metadata.logged ?? 0, () =>
-    formatCount(failing, sample.failing, queue.failing, "job")
-  )
-  if (repeated !== undefined)
-    findings.push({ ...repeated, list: "failing", ...(yield* whyFailed(queue.name, failing[0]!)) })
-  // The sample may lack the dead jobs with this name, if there are many with other names. In that case, judge the
-  // reports by the stricter tolerance.
-  const tolerance = queue.counts.dead > sample.dead.length ? tolerances.item : tolerances.job
-  const reported = checkFailing(past.of("queue", queue.name, name), tolerance, nowMillis)
-  if (findings.length > 0 || reported === undefined) return findings
-  const failed = [...failing, ...jobsNamed([sample.next ?? [], sample.active].flat(), name)].find(
+/** Finds failures in the statistics that processes report. They count only if the stored jobs show no problem. */
+const checkReports = ({ nowMillis, past, queue, sample }: JobFacts, name: string | undefined): Finding | undefined => {
+  const reported = checkFailing(past.of("queue", queue.name, name), tolerances.job, nowMillis)
+  if (reported === undefined) return undefined
+  const failed = jobsNamed([sample.failing, sample.next ?? [], sample.active].flat(), name).find(
     ({ metadata }) => metadata.failure
   )
-  const { cause = reported.cause } = causeOf(failed?.metadata.failure)
-  // The reports show this problem until a job with this name succeeds, even if an operator has removed the failed jobs.
-  // So it is only a warning.
-  return [{ ...reported, cause, level: "warning", list: "failing" } satisfies Finding]
-})
+  if (failed === undefined) return withoutCulprit(reported, "job")
+  return { ...reported, cause: causeOf(failed.metadata.failure).cause, level: "warning", list: listOf(failed) }
+}
 
 const processOf = ({ processNames }: CheckContext, { metadata }: InspectJobs.Job) =>
   Effect.map(processNames, (nameOf) => nameOf?.(metadata.session!) ?? "a process")
@@ -112,14 +91,13 @@ export const checkLongRun = Effect.fnUntraced(function* (facts: JobFacts, jobs: 
   return overdue(`${noun} ${JSON.stringify(job.id)} has run for ${minutes(millis)}`, { list: "active", detail })
 })
 
-const checkPostponed = (
-  { nowMillis }: CheckContext,
-  { id, metadata: { added, postponements = 0 } }: InspectJobs.Job
-) => {
+const checkPostponed = ({ nowMillis }: CheckContext, job: InspectJobs.Job) => {
+  const [{ id }, { added, postponements = 0 }] = [job, job.metadata]
   const millis = nowMillis - added
   if (!isLate(millis) || postponements < manyPostponements * (millis < hourMillis ? 10 : 1)) return undefined
   return overdue(`job ${JSON.stringify(id)} was postponed ${plural(postponements, "time")} in ${minutes(millis)}`, {
-    list: "planned"
+    list: listOf(job),
+    item: id
   })
 }
 
@@ -135,6 +113,12 @@ const whyIdle = ({ nowMillis, past, queue: { counts, name } }: JobFacts): string
     : "No job is running. Check that a worker is running, and check the queue's limits"
 }
 
+/** Returns the list with the late jobs. A job that is due stays delayed until a worker runs. */
+const lateListOf = ({ nowMillis, queue: { counts }, sample }: JobFacts): string => {
+  const late = [sample.next, sample.delayed[0]].find((job) => job && isLate(nowMillis - job.metadata.ready))
+  return late !== undefined ? listOf(late) : counts.blocked > 0 ? "blocked" : "waiting"
+}
+
 const isStopped = ({ heldUntilMillis, isPaused }: Queue): boolean => isPaused || heldUntilMillis !== undefined
 
 export const usualWaitIn = ({ nowMillis, past }: CheckContext, queue: string): number =>
@@ -144,13 +128,16 @@ export const usualWaitIn = ({ nowMillis, past }: CheckContext, queue: string): n
 export const checkQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: string) {
   const { nowMillis, past, queue, sample } = facts
   const { counts, isPaused, name, oldestAgeMillis } = queue
-  const paused = (message: string, list: string): Finding => ({ kind: "paused", level: "warning", list, message })
+  const paused = (message: string, list?: string): Finding => ({ kind: "paused", level: "warning", list, message })
   const groups = sample.pausedGroups.slice(0, 3).map((group) => JSON.stringify(group))
   const backlog = `${plural(counts.waiting + counts.blocked, noun)} waiting, ${counts.active} active`
   const isLost = sample.active.length > 0 && (yield* facts.lostWorkers)?.queues.has(name) === true
   return [
     isStopped(queue) && {
-      ...paused(`${isPaused ? "paused" : "on hold"}, with ${plural(counts.waiting, noun)} waiting`, "waiting"),
+      ...paused(
+        `${isPaused ? "paused" : "on hold"}, with ${plural(counts.waiting, noun)} waiting`,
+        counts.waiting > 0 ? "waiting" : undefined
+      ),
       ...(isLate(oldestAgeMillis) && { detail: `The oldest has waited for ${minutes(oldestAgeMillis)}` })
     },
     groups.length > 0 &&
@@ -167,7 +154,7 @@ export const checkQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: st
     !isStopped(queue) &&
       isLate(oldestAgeMillis, usualWaitIn(facts, name)) &&
       overdue(`${noun}s are ${minutes(oldestAgeMillis)} late`, {
-        list: "waiting",
+        list: lateListOf(facts),
         detail: withLatency(backlog, past.breakdown("queue", name), nowMillis),
         ...(counts.active === 0 && { level: "error", detail: whyIdle(facts) })
       }),
@@ -252,21 +239,26 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   // If nothing but schedules is late, their own problems say so, and the queue needs no line about late jobs.
   const isOnlySchedules = problems.length > 0 && queue.counts.waiting + queue.counts.blocked === 0
   const queueLevelProblems = problemsAbout({ subject: "job", collection }, ...(yield* checkQueue(facts, "job")))
-  problems.push(...queueLevelProblems.filter(({ list }) => !isOnlySchedules || list !== "waiting"))
+  problems.push(
+    ...queueLevelProblems.filter(({ kind, list }) => !isOnlySchedules || kind !== "overdue" || list === "active")
+  )
   // If the queue or a schedule has a problem, that is probably also why some jobs have stopped running.
   const explainsSilence = problems.length > 0
   problems.push(...problemsAbout({ subject: "job", collection }, checkOutbox(facts)))
+  const dead: ReadonlyArray<Problem> = yield* deadJobProblems(queue)
+  problems.push(...dead)
   const names = new Set([
-    ...[sample.dead, sample.failing, sample.active, sample.delayed].flat().map(({ metadata }) => metadata.name),
+    ...[sample.failing, sample.active, sample.delayed].flat().map(({ metadata }) => metadata.name),
     ...past.breakdown("queue", collection).map(({ total }) => total.job || undefined)
   ])
   for (const name of names) {
     const subject = { subject: "job", collection, name } as const
     const active = jobsNamed(sample.active, name).filter((job) => !reportedJobs.has(job))
     problems.push(
-      ...(yield* failures(facts, name)).flatMap((finding) => problemsAbout(subject, finding)),
       ...problemsAbout(
         subject,
+        yield* checkRetries(facts, name),
+        !dead.some((each) => each.name === name) && checkReports(facts, name),
         yield* checkLongRun(facts, active, "job"),
         ...jobsNamed(sample.delayed, name).map((job) => checkPostponed(facts, job)),
         !explainsSilence &&

@@ -30,6 +30,11 @@ export const problemsAbout = (
   return Array.from(Map.groupBy(given, ({ kind }) => kind).values(), ([first]) => ({ ...subject, ...first! }))
 }
 
+export const withAdvice = (finding: Finding, advice: string): Finding => ({
+  ...finding,
+  detail: finding.detail === undefined ? advice : `${finding.detail}. ${advice}`
+})
+
 // Does it fail? --------------------------------------------------------------------------------------------------------
 
 /**
@@ -121,6 +126,13 @@ export const checkFailing = (
   if (isHealed || faults < Math.max(tolerance.faults, tolerance.share * calls)) return undefined
   return { ...why, level: "warning", message: `${faults.toLocaleString("en")} of ${plural(calls, noun)} failed` }
 }
+
+/**
+ * The reports show failures until later runs succeed, even if what has failed was skipped or removed. If nothing that
+ * waits has failed, the finding is only a warning, and must not cast suspicion on the rest.
+ */
+export const withoutCulprit = (reported: Finding, noun: string): Finding =>
+  withAdvice({ ...reported, level: "warning" }, `No ${noun} is known to fail. This warning ends when runs succeed`)
 
 /**
  * Checks an event that has no successful counterpart, such as a crash. It is a problem if it has happened at least

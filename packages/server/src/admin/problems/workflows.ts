@@ -3,14 +3,15 @@
  * a failed execution, and a job that keeps failing is a stalled one.
  */
 import * as Effect from "effect/Effect"
+import { InspectJobs } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { minutes, plural } from "../words.ts"
+import { failuresOf } from "./causes.ts"
 import { type JobFacts, checkLongRun, checkQueue } from "./jobs.ts"
 import { dayMillis, usualRun } from "./Past.ts"
 import {
   problemsAbout,
   type Finding,
-  causeOf,
   isLong,
   checkStopped,
   overdue,
@@ -54,6 +55,7 @@ const checkLongWait = Effect.fnUntraced(function* (
   const what = waits.map(({ kind, name }) => `${kind} ${JSON.stringify(name)}`).join(", ")
   return overdue(`an execution has waited ${minutes(nowMillis - job.metadata.added)} for ${what}`, {
     list: "suspended",
+    item: job.id,
     detail: `Execution ${job.id}. ${usual === undefined ? "It has no timeout" : describeUsualRun(usual)}`
   })
 })
@@ -70,20 +72,31 @@ const sinceLastSleep = ({ id, metadata }: JobFacts["sample"]["active"][number]) 
   }
 }
 
-const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, firstFailed, worstStall }: Summary) {
+const whyFailed = (jobs: ReadonlyArray<InspectJobs.FailedJob>, total: number, noun: string) =>
+  failuresOf(jobs, ({ metadata }) => Workflows.whyFailed(metadata)).describe(plural(total, noun), total)
+
+const failedJobs = (queue: string) =>
+  Effect.zipWith(InspectJobs.ended(queue, "dead"), InspectJobs.ended(queue, "cancelled"), (dead, cancelled) => [
+    ...dead.found,
+    ...cancelled.found
+  ])
+
+const failures = Effect.fnUntraced(function* (
+  { sample }: JobFacts,
+  found: Workflows.Found,
+  { counts, retrying }: Summary
+) {
   const defects = yield* Workflows.recentDefects(found)
-  const findings: ReadonlyArray<Omit<Finding, "kind"> | undefined> = [
-    firstFailed && {
-      level: "error",
-      list: "failed",
-      message: plural(counts.failed, "failed execution"),
-      ...causeOf(Workflows.whyFailed(firstFailed))
-    },
-    worstStall && {
-      level: worstStall.attempts >= minAttemptsForError ? "error" : "warning",
+  const failed = counts.failed === 0 ? [] : yield* failedJobs(found.queue)
+  const stalled = [...sample.failing, ...retrying]
+  const findings: ReadonlyArray<Omit<Finding, "kind"> | false | undefined> = [
+    failed.length > 0 && { level: "error", list: "failed", ...whyFailed(failed, counts.failed, "failed execution") },
+    Math.min(stalled.length, counts.stalled) > 0 && {
+      level: stalled.some(({ metadata }) => InspectJobs.attemptsOf(metadata) >= minAttemptsForError)
+        ? "error"
+        : "warning",
       list: "stalled",
-      message: `${counts.stalled === Workflows.maxStalled ? "at least " : ""}${plural(counts.stalled, "stalled execution")}`,
-      ...causeOf(Workflows.whyFailed(worstStall))
+      ...whyFailed(stalled, counts.stalled, "stalled execution")
     },
     defects && {
       level: defects.streak >= manyDefects ? "error" : "warning",
@@ -93,7 +106,7 @@ const failures = Effect.fnUntraced(function* (found: Workflows.Found, { counts, 
       detail: `Execution ${defects.id}${defects.step === undefined ? "" : `, in the step ${JSON.stringify(defects.step)}`}. Its worker's log has the stack trace`
     }
   ]
-  return findings.map((finding): Finding | undefined => finding && { kind: "failing", ...finding })
+  return findings.map((finding): Finding | undefined => (finding ? { kind: "failing", ...finding } : undefined))
 })
 
 type Blocker = Effect.Success<ReturnType<typeof Workflows.blockedKeys>>["blocked"][number]
@@ -132,10 +145,11 @@ export const workflowProblems = Effect.fnUntraced(function* (
   )
   const executionFindings = [
     checkKeys(blocked),
-    ...(yield* failures(found, summary)),
+    ...(yield* failures(facts, found, summary)),
     overdueWork &&
       overdue(`${plural(overdueWork.count, "execution")} with work that does not end`, {
         level: "error",
+        item: overdueWork.id,
         detail: `Execution ${overdueWork.id} has waited for ${overdueWork.what} for longer than settleTime. Nothing is undone until that ends`
       }),
     yield* checkLongRun(facts, sample.active.map(sinceLastSleep), "execution"),

@@ -5,13 +5,15 @@ import * as Stream from "effect/Stream"
 import * as Argument from "effect/cli/Argument"
 import * as Command from "effect/cli/Command"
 import * as Flag from "effect/cli/Flag"
+import type * as Catalog from "@weft/domain/Catalog"
 import { InspectTopics, skipMessage } from "@weft/domain/internal"
-import { subscriptionsOf } from "../../admin/status.ts"
+import { dateOf } from "../../admin/columns.ts"
+import { stuckAt, subscriptionsOf } from "../../admin/topics.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { inStore, target } from "../common.ts"
+import { inStore, refuse, target } from "../common.ts"
 import { limit, printPage, reveal, withDefault } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
-import { printLine, printRows } from "../output.ts"
+import { printLine, printRows, printValue } from "../output.ts"
 import { deadCommands, listFlags, rowsOf } from "./work.ts"
 
 const subscription = Argument.String("subscription").pipe(Argument.withDescription("The name of the subscription"))
@@ -22,6 +24,9 @@ const openLetters = (name: string, subscription?: string) =>
     handle: InspectTopics.deadLettersOf(handle, subscription!),
     toJson
   }))
+
+const contentOf = ({ toJson }: Pick<Catalog.Entry, "toJson">, { value }: InspectTopics.Message) =>
+  Result.isSuccess(value) ? { value: toJson(value.success) } : { unreadable: value.failure.message }
 
 const publish = Command.make(
   "publish",
@@ -61,14 +66,39 @@ const list = Command.make(
     const letters = yield* openLetters(name, subscription)
     const rows = dead
       ? rowsOf(letters, yield* letters.handle.deadLetters({ limit }))
-      : (yield* InspectTopics.unread(letters.topic, subscription, limit)).map(({ id, value }) =>
-          Result.isSuccess(value)
-            ? { id, value: letters.toJson(value.success) }
-            : { id, unreadable: value.failure.message }
-        )
+      : (yield* InspectTopics.unread(letters.topic, subscription, limit)).map((each) => ({
+          id: each.id,
+          ...contentOf(letters, each)
+        }))
     yield* printPage(json, rows, limit)
   }, inStore)
 ).pipe(Command.withDescription("Prints the messages that a subscription has not read, without moving it"))
+
+const show = Command.make(
+  "show",
+  {
+    ...target,
+    name,
+    message: Argument.String("message").pipe(Argument.withDescription("Its id, such as 12.0")),
+    reveal
+  },
+  Effect.fnUntraced(function* ({ json, message, name }) {
+    const topic = yield* open(name, "DTopic")
+    const found = yield* InspectTopics.message(topic.handle, message)
+    if (found === undefined)
+      return yield* refuse(
+        `Topic ${JSON.stringify(name)} has no message ${message}. It may have expired, or was trimmed.`
+      )
+    const { id, publishedMillis } = found
+    const stuck = (yield* stuckAt(topic)).get(id) ?? []
+    yield* printValue(json, {
+      id,
+      published: publishedMillis === undefined ? undefined : dateOf(publishedMillis),
+      ...contentOf(topic, found),
+      failsIn: stuck.map(({ error, failures, name }) => ({ subscription: name, failures, error }))
+    })
+  }, inStore)
+).pipe(Command.withDescription("Prints one message, and the errors of the subscriptions that fail on it"))
 
 const skip = Command.make(
   "skip",
@@ -77,7 +107,7 @@ const skip = Command.make(
     name,
     subscription,
     message: Argument.String("message").pipe(
-      Argument.withDescription("The id of its next message, such as 12.0, from the log or `weft topic lag`")
+      Argument.withDescription("The id of its next message, such as 12.0, from the log or `weft problems`")
     )
   },
   Effect.fnUntraced(function* ({ message, name, subscription }) {
@@ -93,6 +123,7 @@ export const topic = Command.make("topic").pipe(
     onlyReads(watch),
     onlyReads(lag),
     onlyReads(list),
+    onlyReads(show),
     skip,
     ...deadCommands(openLetters, { subscription })
   ])

@@ -52,6 +52,8 @@ export const Problem = Struct({
   name: optional(Text),
   /** The list in which the jobs, executions or items are, such as `dead`. */
   list: optional(Text),
+  /** The id of the one job, execution or message that the problem is about. */
+  item: optional(Text),
   /** The innermost cause of the latest failure. The printed line of the problem begins with it. */
   cause: optional(Text),
   message: Text,
@@ -92,7 +94,6 @@ export const Workflow = Struct({
   tag: Text,
   /** The job queue of its runs. Calls name the workflow by it. */
   queue: Queue,
-  /** Only the first 1,000 stalled executions count as `stalled`. Further ones count as `suspended`. */
   counts: Struct({ ready: Num, running: Num, suspended: Num, stalled: Num, failed: Num }),
   /** Of the `among` most recently ended executions, at most 200, `count` have an error or a defect. */
   errors: Struct({ count: Num, among: Num })
@@ -358,7 +359,9 @@ export const Row = Struct({
   /** The columns of the row itself, such as `key`. */
   cells: Schema.Record(Text, Json),
   /** A column for each field of its value, or the one column `value`. */
-  fields: Schema.Record(Text, Json)
+  fields: Schema.Record(Text, Json),
+  /** Only of a message: the subscriptions whose handlers fail on it. */
+  failsIn: optional(List(Text))
 })
 export type Row = typeof Row.Type
 
@@ -419,7 +422,11 @@ export const Subscription = Struct({
   /** For how long the oldest of them has waited. */
   lagMillis: optional(Num),
   /** The id of that message, as `weft topic skip` takes it. */
-  next: optional(Text)
+  next: optional(Text),
+  /** Set if a handler has failed on that message: how often in workers. `process` does not count. */
+  failures: optional(Num),
+  /** The last error of those. */
+  error: optional(Text)
 })
 export type Subscription = typeof Subscription.Type
 
