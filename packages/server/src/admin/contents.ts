@@ -33,11 +33,13 @@ export interface Query {
   readonly reverse?: boolean | undefined
 }
 
+type Counted = Pick<Summary, "count" | "hasMore">
+
 /** Reads and changes the rows of a section, such as the entries of a map or the dead letters of a queue. */
 export interface Section {
   readonly name: string
   /** Counts the rows. If that needs to read them, it stops after about `max`. */
-  readonly count?: ((max: number) => Read<Pick<Summary, "count" | "hasMore">>) | undefined
+  readonly count?: ((max: number) => Read<Counted>) | undefined
   readonly rows: (query: Query) => Read<Rows>
   readonly retry?: ((id: string) => Read<boolean>) | undefined
   readonly remove?: ((id: string) => Read<boolean>) | undefined
@@ -247,23 +249,21 @@ export const summarizeSpace = (
   isEmpty: boolean
 ): Read<Array<Summary>> => {
   const keys = SpaceStatus.keysOf(name)
-  // Takes may wait in a space that is empty.
-  const tab = (name: string, count: typeof InspectItems.countLive, prefix: Key, rest?: Partial<Summary>) =>
-    Effect.map(
-      isEmpty && prefix !== keys.tickets ? Effect.succeed({ count: 0 }) : count(keysWithin(prefix), maxCounted),
-      (counted): Summary => ({
-        name,
-        ...counted,
-        actions: [],
-        ...rest
-      })
-    )
+  const { countCells, countLive } = InspectItems
+  const tuples = (count: typeof countLive, prefix: Key) =>
+    isEmpty ? Effect.succeed({ count: 0 }) : count(keysWithin(prefix), maxCounted)
+  const tab = (name: string, count: Read<Counted>, rest?: Partial<Summary>) =>
+    Effect.map(count, (counted): Summary => ({ name, ...counted, actions: [], ...rest }))
   const tabs = [
-    tab("available", InspectItems.countLive, keys.tuples),
-    tab("delayed", InspectItems.countLive, keys.delayed, { mayRetryDelayed: actions.includes("retry") }),
-    tab("leased", InspectItems.countCells, keys.inFlight),
-    tab("dead", InspectItems.countCells, keys.dead, { actions }),
-    tab("takers", InspectItems.countCells, keys.tickets)
+    tab("available", tuples(countLive, keys.tuples)),
+    tab("delayed", tuples(countLive, keys.delayed), { mayRetryDelayed: actions.includes("retry") }),
+    tab("leased", tuples(countCells, keys.inFlight)),
+    tab("dead", tuples(countCells, keys.dead), { actions }),
+    // Takes may wait in a space that is empty.
+    tab(
+      "takers",
+      maxCounted === 0 ? Effect.succeed({ count: 0, hasMore: true }) : countCells(keysWithin(keys.tickets), maxCounted)
+    )
   ]
   return Effect.all(tabs, { concurrency: tabs.length })
 }
