@@ -22,10 +22,14 @@ export interface Options
 
 /**
  * Connects to one of the servers of a store, and to the next one if it fails. `url` starts with `weft://` or `ws://`,
- * or with `wefts://` or `wss://` for TLS. Separate servers with commas, or pass a list of URLs. It does not wait for
- * the connection: a server's refusal is the error of the first call.
+ * or with `wefts://` or `wss://` for TLS. Separate servers with commas, or pass a list of URLs. All must share a scheme.
+ * A WebSocket URL may have a path, for a proxy, and its default port is HTTP's. It does not wait for the connection: a
+ * server's refusal is the error of the first call.
  *
- * The connection serves the handles of `collections`. Clients of other APIs can be provided alongside it.
+ * The connection serves the handles of `collections`. Clients of other APIs can be provided alongside it. A handle
+ * without a client for its exact API uses the one whose API is a subset or superset. The collections must be the same
+ * objects, or their declarations from `Api.of` or `Api.implement`. A job's `run`, a lease, a held lock and a
+ * subscription stay on their original connection.
  *
  * - Errors: `InvalidInput` if a URL is invalid.
  * - Cost: one connection for all handles. An operation runs on the server, and costs a round trip.

@@ -48,6 +48,19 @@ export const rpcs = <const C extends Readonly<Record<string, unknown>>>(
  * constant to its Layer. If only clients of other APIs are provided, or several match, a call fails with
  * `InvalidInput`. Pure.
  *
+ * A remote handle differs from one on a store:
+ *
+ * - It can't join a transaction. It has no `toSql`, no `where` in a filter of jobs, and no `take` of a subscription.
+ * - `update`, `modify` and `getOrSet` are two calls, and run their callback in the client.
+ * - `Migrations`, `Archive`, partitions' `send`, `DMap.storedIndexes` and `DMap.dropUnusedIndexes` refuse it.
+ * - A job's `failures` have stack traces only for administrators. Its `parents` omit those in unexposed queues.
+ * - If only the client can't read a value, `changes`, `follow`, `notify`, `delayed`, `deadLetters`, `schedules`, and a
+ *   job's `get` and `list` fail with `Undecodable`, instead of giving a marker. So does `run.checkpoint`. A `count` of
+ *   tuples, `collect` and a search of a list work.
+ * - `is(schema)` in a template is `InvalidInput` for a struct or a `Date`. Use `where`.
+ * - `collect` and `copyCollect` need a remote space of the same client and store.
+ * - A lock's `owner` has at most 1,000 characters, and a request at most 256 modes.
+ *
  * @example
  * ```ts run
  * import { Effect, Layer, Schema } from "effect"

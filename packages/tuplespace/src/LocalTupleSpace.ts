@@ -2,6 +2,9 @@
  * A tuple space within one process, without a store. Processes add tuples to a space, and take or read those that match
  * a template. It is fast, since nothing is encoded or stored. Callers share the tuples by reference, so never change
  * one. It can't join a transaction, so it refuses changes inside one.
+ *
+ * Unlike a space in a store, it keeps the undeclared properties of an object, and templates must match them. `collect`
+ * and `copyCollect` need another local space.
  */
 import * as Clock from "effect/Clock"
 import type * as Duration from "effect/Duration"

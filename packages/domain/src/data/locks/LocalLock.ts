@@ -1,6 +1,7 @@
 /**
  * Locks on paths within one process, without a store. A lock protects a path and everything below it. They have the
- * same interface as the locks in a store and pass the same tests.
+ * same interface as the locks in a store and pass the same tests. But they fence no writes, and `keyBytes` does not
+ * limit their paths.
  *
  * Grants and releases are synchronous, so no wake-up can be lost between two awaits.
  *
