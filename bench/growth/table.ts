@@ -31,6 +31,9 @@ const copies: Record<string, Row<unknown>> = {
   import: [undefined, "import $file --replace"]
 }
 
+/** It counts dead work by its errors, so there its cost grows, up to `maxDead`. */
+const problems: Record<string, Row<unknown>> = { "weft problems": [undefined, "problems"] }
+
 const User = Schema.Struct({ email: Schema.String, city: Schema.Int, cents: Schema.Int })
 const user = (n: number) => ({ email: `user-${n}@example.com`, city: n % 10, cents: n })
 const users = { key, value: User }
@@ -262,10 +265,9 @@ const queues = [
   }),
   queue("queue of dead letters", api(DQueue.make("c", { value, maxDeliveries: 1 })), failAll, {
     calls: {
-      deadLetters: [({ c }) => c.deadLetters({ limit: 20 }), "queue list c --dead --limit 20"],
-      "weft problems": [undefined, "problems"]
+      deadLetters: [({ c }) => c.deadLetters({ limit: 20 }), "queue list c --dead --limit 20"]
     },
-    jobs: { "retry all": [({ c }, { n }) => c.retryDeadLetters(n), "queue retry c --limit $n"] }
+    jobs: { ...problems, "retry all": [({ c }, { n }) => c.retryDeadLetters(n), "queue retry c --limit $n"] }
   }),
   subject({
     name: "queue of expired items",
@@ -334,7 +336,7 @@ const jobs = (name: string, state: Weft.DJobs.State, fill: Subject<Jobs>["fill"]
       "first page": [({ c }) => c.list(state, { limit: 20 }), `job list c --state ${state} --limit 20`],
       add: [({ c }) => c.add(7), "job add c 7"],
       process: [({ c }) => c.process(done)],
-      "weft problems": [undefined, "problems"],
+      ...(state !== "dead" && problems),
       ...more.calls
     },
     jobs: more.jobs ?? {}
@@ -429,7 +431,7 @@ const jobQueues = [
     { calls: { "weft job groups": [undefined, "job groups c --limit 20"] } }
   ),
   jobs("completed jobs", "completed", thenRun(Effect.void), { jobs: bulk("remove", "completed") }),
-  jobs("dead jobs", "dead", thenRun(Effect.fail("no")), { jobs: bulk("retry", "dead") }),
+  jobs("dead jobs", "dead", thenRun(Effect.fail("no")), { jobs: { ...problems, ...bulk("retry", "dead") } }),
   jobs(
     "schedules",
     "delayed",
