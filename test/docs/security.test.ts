@@ -2,10 +2,9 @@
 import { readFileSync } from "node:fs"
 import { expect, it } from "vitest"
 
-const page = new URL("../../docs/internals/GUARANTEES.md", import.meta.url)
-const sections = readFileSync(page, "utf8").split(/^## /m)
-const section = sections.find((each) => each.startsWith("Security\n")) ?? ""
-const rows = section.split("\n").filter((line) => line.startsWith("|") && !/^\| (guarantee|---) \|/.test(line))
+const page = new URL("../../docs/internals/GUARANTEES-SECURITY.md", import.meta.url)
+const lines = readFileSync(page, "utf8").split("\n")
+const rows = lines.filter((line) => line.startsWith("|") && !/^\| (guarantee|---) \|/.test(line))
 
 it("the page has security guarantees", () => expect(rows.length).toBeGreaterThan(10))
 

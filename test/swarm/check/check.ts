@@ -129,7 +129,7 @@ export const check = (plan: Plan, history: History, clockErrorMillis: number): F
       ),
     mayRewrite: hasEvent(plan, "migrate") || requeues.length > 0,
     mayRaiseEpoch: hasEvent(plan, "newEpoch", "move"),
-    // `size` counts expired items until the cleanup, which searches only the front of a queue (see GUARANTEES.md).
+    // `size` counts expired items until the cleanup, which searches only the front of a queue (GUARANTEES-LEASES.md).
     mayKeepExpired: mayKeepExpired(plan) || plan.constants.some(([name]) => name === "QueueCells.maxEvictedItems")
   }
   const hasOneClock = plan.processes.length === 1 && plan.events.length === 0 && plan.faults.length === 0

@@ -1,6 +1,6 @@
 /**
  * The model of an interrupted take. If all writes of its commit are takes, Weft requeues their items in a second commit.
- * Other calls may run between the two, and find the items missing (docs/internals/GUARANTEES.md). No other commit is
+ * Other calls may run between the two, and find the items missing (GUARANTEES-LEASES.md). No other commit is
  * ever reversed.
  *
  * This works on the JSON of any kind whose items keep their places: a removed one is absent, or `null` in an array.

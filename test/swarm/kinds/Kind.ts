@@ -128,7 +128,7 @@ export interface Kind<Handle = any, Data = any> {
   readonly empty: Data
   /** The TTL that the collection is declared with, in milliseconds. */
   readonly timeToLive?: number | undefined
-  /** Set if a writer deletes no expired entry, so that a later call may still find it alive (GUARANTEES.md). */
+  /** Set if a writer deletes no expired entry, so a later call may still find it alive (GUARANTEES-TRANSACTIONS.md). */
   readonly writersKeepExpired?: boolean
   /** By the name in `test/ownWrites`, such as `DMap.get`. Words after a space tell variants apart. */
   readonly rows: Readonly<Record<string, Row<Handle, Data>>> & { readonly contents: Row<Handle, Data> }

@@ -263,7 +263,7 @@ export class RunningCall {
 
   /**
    * The earliest time that the last attempt may see, if it only reads. It may see an entry that has expired since its
-   * first read (GUARANTEES.md). Under a lock, that read is the check of the lock, which precedes the body.
+   * first read (GUARANTEES-TRANSACTIONS.md). Under a lock, that read is the check of the lock, which precedes the body.
    */
   private get snapshotMillis(): number {
     return (this.call.modifiers.includes("underLock") ? this.admitted : this.attempt.start).millis

@@ -6,7 +6,7 @@ import { windowMillis } from "./withGroupCommit.ts"
 /** A take of a tuple needs the most between two commits: eight reads (docs/internals/TUPLES.md). */
 const maxRoundTrips = 8
 
-/** A taker lets another process go first for this long (`competingTake.ts`, and GUARANTEES.md for jobs). */
+/** A taker lets another process go first for this long (`competingTake.ts`, and GUARANTEES-JOBS.md for jobs). */
 const maxBackoffMillis = 50
 
 /** An item waits this long for a client that its server has woken, and that is interrupted (`ClientWakeUps.ts`). */

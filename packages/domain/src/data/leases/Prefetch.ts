@@ -25,7 +25,7 @@ const shortMillis = 5
 /** A worker prefetches at most as much as it handles in this time. */
 const windowMillis = 8
 
-/** GUARANTEES.md lets a handler start a round trip and this long after the commit that has allowed it. */
+/** GUARANTEES-JOBS.md lets a handler start a round trip and this long after the commit that has allowed it. */
 const maxHeldMillis = 20
 
 /**

@@ -1,6 +1,6 @@
 /**
  * Tests compensation, interruption and child workflows, with one small workflow for each guarantee in
- * GUARANTEES.md. `does(name)` is a step (an activity) that logs its name, and `undone(step, name)` gives a
+ * GUARANTEES-JOBS.md. `does(name)` is a step (an activity) that logs its name, and `undone(step, name)` gives a
  * step a compensation (`laws.ts`). An item is a task in a `DurableQueue`. A stalled execution is retried by itself, as
  * after a non-determinism error. A halted execution waits for an operator. `programs/` has random workflows.
  */

@@ -1,5 +1,5 @@
 /**
- * The guarantees of workflows (GUARANTEES.md) must hold with timeouts, streams, scopes, forks and other valid
+ * The guarantees of workflows (GUARANTEES-JOBS.md) must hold with timeouts, streams, scopes, forks and other valid
  * uses of Effect that the random workflows in `programs/` lack. `does(name)` is a step (an activity) that logs its
  * name, and `undone(step, name)` gives a step a compensation (`laws.ts`).
  */

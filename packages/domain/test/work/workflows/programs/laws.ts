@@ -1,5 +1,5 @@
 /**
- * Checks the laws of workflows (GUARANTEES.md) against the events that a random program has recorded
+ * Checks the laws of workflows (GUARANTEES-JOBS.md) against the events that a random program has recorded
  * (`Ledger.ts`). Each law is a generator that yields its violations in one incarnation of an execution (`Life.ts`).
  */
 import { bankLaws } from "./bank.ts"
