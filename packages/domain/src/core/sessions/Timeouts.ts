@@ -1,7 +1,7 @@
 /**
  * Derives all times that take part in a failover from one setting, `failoverTimeout`. So a failover ends well within a
  * lease, and processes keep their locks. Clients, servers, Raft nodes and sessions all take their times from here.
- * docs/internals/RPC.md has a drawing.
+ * docs/internals/SERVERS.md has a drawing.
  */
 
 /** All times are in milliseconds. The comments have their defaults. */

@@ -4,6 +4,10 @@
  * An entry has the number of the last call that has committed in order, and for a browser client the numbers of the
  * mutations that wait. A call reads and writes the entry in its own transaction (`PipelinedCall.ts`, `Mutation.ts`). So
  * the order holds across connections and servers. `partitions/copy/outcomes.ts` of `@weft/domain` relies on the format.
+ *
+ * Outcomes are not stored in the entry, because each call would then rewrite the outcomes of all calls in flight. With
+ * 64 callers of a function, that saves a tenth of the CPU time for tiny results, but costs a tenth more for results of
+ * 200 bytes.
  */
 import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"

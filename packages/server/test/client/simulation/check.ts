@@ -1,4 +1,19 @@
-/** The guarantees of typed clients. Each function yields the violations that it finds in a history. */
+/**
+ * The guarantees of typed clients. Each function yields the violations that it finds in a history.
+ *
+ * - **Outcomes.** A success has one effect, before its return and with its result. An error has none. A call that ends
+ *   with `CommitUnknown` has at most one effect. A withdrawn call has none after its interruption has returned. All
+ *   calls with the same idempotency key have at most one together. No item of a queue gets lost without a warning.
+ * - **Order.** The calls of a pipeline take effect in the order in which they began, also around a `removeRange`.
+ * - **Holders.** No write under a lock commits after the next holder has begun. A holder overlaps with the next one
+ *   only if it was paused or has lost its permissions.
+ * - **Streams** have each change once and in order, or a gap where the store has really truncated its log. A live query
+ *   never returns to an older state, and ends with the last state.
+ * - **Liveness.** After the faults, all calls end and a new one succeeds. If a client's token is revoked, all its
+ *   streams end with `Denied`.
+ *
+ * Most histories have batches, which collide on a few keys, and some of which are refused.
+ */
 import type { Call, Cell, Following, Ledger, Write } from "./Ledger.ts"
 
 /** The caller does not know whether the call has taken effect. */

@@ -1,6 +1,15 @@
 /**
  * The laws of leases that a whole history decides. `Consumer.ts` checks the results of calls, and `History.ts` what is
  * left in the store.
+ *
+ * - **No lease is lost.** The last delivery of each item acknowledges it, even if a dead client has held it. Only a
+ *   backoff hides an item for long, and no cell is left at the end.
+ * - **No lease is doubled.** No delivery follows an acknowledgement, or overlaps with one whose session is open. Only
+ *   failures and lost sessions count as deliveries, and a session costs at most one for each slot.
+ * - **Stale calls fail.** `done`, `complete`, `progress` and `ServerFunction.complete` never reach a later delivery, or
+ *   another collection.
+ * - **Slots.** After the faults, a backlog gives each slot of each taker exactly one item.
+ * - **A waiting take delays no acknowledgement.**
  */
 import { format } from "@weft/domain/core/keys/KeyDecode"
 import type { Machine } from "@weft/domain/core/machine/Machine"

@@ -1,6 +1,10 @@
 /**
  * Random histories of clients that lease jobs, items and tuples through two servers. They use only public handles, and
  * know nothing of payloads or cells. `WEFT_SEED` and `WEFT_HISTORIES` choose an exact range of seeds.
+ *
+ * Handlers fail, takers are interrupted, and clients die. Most clients have a lease duration of ten minutes, because
+ * the end of a session would hide a lost lease. In two of five histories, the servers compete for backlogs, and faults
+ * also hit right before and after their commits.
  */
 import { expect, it } from "vitest"
 import { count, expectNoViolations, first, kindsOf, timeout } from "../play.ts"
