@@ -19,8 +19,13 @@ export interface Servers {
   readonly reportsConnections: boolean
   /** Whether the present server has said that it has lost its store. */
   readonly hasLostStore: () => boolean
-  /** Each of these is called when `hasLostStore` has changed. */
-  readonly onStoreStatus: Set<() => void>
+  /**
+   * Why an open connection does not respond. `"late"`: its server has said that its store is slow to respond.
+   * `"silent"`: nothing arrives, or the browser is offline.
+   */
+  readonly stall: () => "silent" | "late" | undefined
+  /** Each of these is called when `hasLostStore` or `stall` has changed. */
+  readonly onStatus: Set<() => void>
   /** `false` only if nothing can be sent now. */
   readonly isConnected: () => boolean
   /**
@@ -49,7 +54,8 @@ export const Servers = Context.Reference<Servers>("@weft/server/Servers", {
     failoverMillis: () => undefined,
     reportsConnections: false,
     hasLostStore: () => false,
-    onStoreStatus: new Set(),
+    stall: () => undefined,
+    onStatus: new Set(),
     isConnected: () => true,
     disconnectReason: () => undefined,
     hurry: () => {},

@@ -8,6 +8,7 @@ import { SendQueue, type QueuedCall } from "../../src/client/calls/SendQueue.ts"
 const twoCalls = () => {
   const sendQueue = new SendQueue({
     isConnected: () => true,
+    isSilent: () => false,
     randomName: () => "name",
     maxAside: 1,
     later: () => {},

@@ -32,6 +32,11 @@ const OnArrival = Context.Reference<(() => void) | undefined>("@weft/server/OnAr
   defaultValue: () => undefined
 })
 
+/** Set by the caller of `mutate`. The function is called whenever a copy of the mutation goes to the transport. */
+export const OnSend = Context.Reference<(() => void) | undefined>("@weft/server/OnSend", {
+  defaultValue: () => undefined
+})
+
 export const isInMutation = (fiber: Fiber.Fiber<unknown, unknown>): boolean => fiber.getRef(OnArrival) !== undefined
 
 const tooManyMutations = (max: number): StoreError =>
@@ -74,20 +79,20 @@ const snapshotOf = (
 const isRejectedByData = (error: unknown): boolean => !StoreError.is(error) || error.reason._tag === "NotUnique"
 
 export class LiveQueries implements LiveClient {
-  private readonly sender: ConnectionContext
-  private readonly client: Client
-  private readonly servers: Servers
+  readonly #sender: ConnectionContext
+  readonly #client: Client
+  readonly #servers: Servers
   /** `false` for HTTP, where a write may reach another server than the stream. */
-  private readonly isSticky: boolean
-  private readonly feeds = new Map<string, LiveFeed>()
-  private readonly listeners = new Set<(snapshot: Snapshot) => void>()
-  private latestSnapshot: Snapshot
+  readonly #isSticky: boolean
+  readonly #feeds = new Map<string, LiveFeed>()
+  readonly #listeners = new Set<(snapshot: Snapshot) => void>()
+  #latestSnapshot: Snapshot
   /** The results in `latestSnapshot`, by the key of their query. */
-  private results = new Map<string, QueryResult>()
-  private readonly maxPendingMutations: number
-  private pendingMutations = 0
-  private isClosed = false
-  private disconnectReason: ReturnType<Servers["disconnectReason"]>
+  #results = new Map<string, QueryResult>()
+  readonly #maxPendingMutations: number
+  #pendingMutations = 0
+  #isClosed = false
+  #disconnectReason: ReturnType<Servers["disconnectReason"]>
 
   constructor(
     sender: ConnectionContext,
@@ -96,43 +101,43 @@ export class LiveQueries implements LiveClient {
     isSticky: boolean,
     maxPendingMutations: number
   ) {
-    this.maxPendingMutations = maxPendingMutations
-    this.sender = sender
-    this.client = client
-    this.servers = servers
-    this.isSticky = isSticky
-    this.latestSnapshot = snapshotOf(sender, new Map(), servers.isConnected() ? "connected" : "connecting")
-    servers.onConnect.add(this.onConnection)
-    servers.onDisconnect.add(this.onConnection)
-    servers.onStoreStatus.add(this.publishConnection)
-    client.signatures.onChange = this.publishConnection
+    this.#maxPendingMutations = maxPendingMutations
+    this.#sender = sender
+    this.#client = client
+    this.#servers = servers
+    this.#isSticky = isSticky
+    this.#latestSnapshot = snapshotOf(sender, new Map(), servers.isConnected() ? "connected" : "connecting")
+    servers.onConnect.add(this.#onConnection)
+    servers.onDisconnect.add(this.#onConnection)
+    servers.onStatus.add(this.#publishConnection)
+    client.signatures.onChange = this.#publishConnection
   }
 
   /** Ends the streams, and releases the writes that wait for the snapshot. */
   close(): void {
-    this.isClosed = true
-    this.servers.onConnect.delete(this.onConnection)
-    this.servers.onDisconnect.delete(this.onConnection)
-    this.servers.onStoreStatus.delete(this.publishConnection)
-    for (const feed of this.feeds.values()) feed.close(closedError())
+    this.#isClosed = true
+    this.#servers.onConnect.delete(this.#onConnection)
+    this.#servers.onDisconnect.delete(this.#onConnection)
+    this.#servers.onStatus.delete(this.#publishConnection)
+    for (const feed of this.#feeds.values()) feed.close(closedError())
   }
 
-  readonly snapshot = (): Snapshot => this.latestSnapshot
+  readonly snapshot = (): Snapshot => this.#latestSnapshot
 
   readonly subscribe = (query: LiveQuery<unknown, unknown>): (() => void) => {
-    if (this.isClosed || unsendableError(query, this.sender) !== undefined) return () => {}
+    if (this.#isClosed || unsendableError(query, this.#sender) !== undefined) return () => {}
     const { encodeWith, store, tag } = query["~request"]
-    return this.feedOf(store).subscribe({
+    return this.#feedOf(store).subscribe({
       key: query.key,
-      "~request": { tag, ...encodeWith(this.sender.schemaContext) }
+      "~request": { tag, ...encodeWith(this.#sender.schemaContext) }
     })
   }
 
   readonly onSnapshot = (listener: (snapshot: Snapshot) => void): (() => void) => {
     // The wrapper lets the same function be registered twice, and be removed once for each.
     const wrapper = (snapshot: Snapshot) => listener(snapshot)
-    this.listeners.add(wrapper)
-    return () => void this.listeners.delete(wrapper)
+    this.#listeners.add(wrapper)
+    return () => void this.#listeners.delete(wrapper)
   }
 
   readonly mutate = <A, E, R>(call: Effect.Effect<A, E, R>, onEnd?: () => void): Effect.Effect<A, E | StoreError, R> =>
@@ -143,12 +148,14 @@ export class LiveQueries implements LiveClient {
         hasEnded = true
         onEnd?.()
       }
-      const max = this.maxPendingMutations
+      const max = this.#maxPendingMutations
       const admitted: Effect.Effect<A, E | StoreError, R> =
-        this.pendingMutations++ < max ? Effect.provideService(call, OnArrival, end) : Effect.fail(tooManyMutations(max))
+        this.#pendingMutations++ < max
+          ? Effect.provideService(call, OnArrival, end)
+          : Effect.fail(tooManyMutations(max))
       const ended = Effect.onExitPrimitive(admitted, () => {
-        this.pendingMutations--
-        return void (hasEnded || this.publish([], end))
+        this.#pendingMutations--
+        return void (hasEnded || this.#publish([], end))
       })
       // The mutation runs in a fiber of its own, and continues if its caller is interrupted. Otherwise the interruption
       // would wait for the outcome, which can take days while a browser client is offline. And later mutations may rely
@@ -162,7 +169,7 @@ export class LiveQueries implements LiveClient {
    */
   stream<A, E>(query: LiveQuery<A, E>): Stream.Stream<A, E | StoreError> {
     const { checkSettings, encodeWith, store, tag } = query["~request"]
-    const { schemaContext } = this.sender
+    const { schemaContext } = this.#sender
     const encoded = encodeWith(schemaContext)
     const refusal = checkSettings(schemaContext) ?? encoded.refusal
     if (refusal !== undefined) return Stream.fromEffect(refusal)
@@ -172,9 +179,9 @@ export class LiveQueries implements LiveClient {
       // A query that no longer matches the server (`mismatch`) keeps its old result in the snapshot, marked as not
       // current. A stream has no such flag, so it fails instead. The cast is safe, because this query has decoded the
       // failure.
-      const entry = this.feedOf(store).entries.get(query.key)
+      const entry = this.#feedOf(store).entries.get(query.key)
       const mismatch = entry?.shown?.mismatch as Exit.Exit<A, E> | undefined
-      const exit = mismatch ?? this.latestSnapshot.latest(query)
+      const exit = mismatch ?? this.#latestSnapshot.latest(query)
       if (exit !== undefined && exit !== last)
         return checkSettings(schemaContext, entry?.text) ?? Effect.map((last = exit), (value) => [value] as const)
       changed.closeUnsafe()
@@ -187,8 +194,8 @@ export class LiveQueries implements LiveClient {
     // If the query had a subscriber before, the snapshot has a result already, which may be old. The first element must
     // include all commits from before the stream began. So wait for the next frame, as a write does.
     const awaitNextFrame = Effect.suspend(() => {
-      const feed = this.feedOf(store)
-      return this.untilArrived(feed, feed.begin())
+      const feed = this.#feedOf(store)
+      return this.#untilArrived(feed, feed.begin())
     })
     const pull = Effect.flatMap(Effect.andThen(subscribed, awaitNextFrame), (isInTime) =>
       isInTime ? Effect.succeed(next) : Effect.fail(noResponse(`${tag}.live`, "it timed out"))
@@ -207,18 +214,21 @@ export class LiveQueries implements LiveClient {
     send: (headers: Headers | undefined, onMutation?: (sent: SentMutation) => void) => Effect.Effect<A, E>
   ): Effect.Effect<A, E> {
     if (store === undefined) return send(undefined)
-    const feed = this.feedOf(store)
+    const feed = this.#feedOf(store)
     const onArrival = fiber.getRef(OnArrival)
     let call: PendingWrite | undefined
     // `hasQueries` is checked again after the response, because a query may be added while the call is in flight.
-    const untilVisible = () => (!feed.hasQueries ? Effect.void : this.untilArrived(feed, call ?? feed.begin()))
+    const untilVisible = () => (!feed.hasQueries ? Effect.void : this.#untilArrived(feed, call ?? feed.begin()))
     if (!feed.hasQueries && onArrival === undefined) return Effect.tap(send(undefined), untilVisible)
     const sent = Effect.suspend(() => {
       const { name, state } = feed
       call = feed.begin(onArrival)
-      if (state === "open" && this.isSticky) call.registeredOn = name
-      const onMutation = onArrival && ((mutation: SentMutation) => feed.sent(call!, mutation))
-      return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onMutation)
+      if (state === "open" && this.#isSticky) call.registeredOn = name
+      const onMutation = (mutation: SentMutation) => {
+        feed.sent(call!, mutation)
+        fiber.getRef(OnSend)?.()
+      }
+      return send({ [liveHeader]: headerOf({ name, call: call.number }) }, onArrival && onMutation)
     })
     // A write may be refused because another user has changed the data first. If the caller got the error immediately,
     // the UI would show the old state until that user's change arrives. So the failure waits for the snapshot, too. The
@@ -237,8 +247,8 @@ export class LiveQueries implements LiveClient {
    * Waits until the snapshot includes the change of a call. Returns `false` if the client's `timeout` has passed first.
    * A mutation waits without a time limit.
    */
-  private untilArrived(feed: LiveFeed, call: PendingWrite): Effect.Effect<boolean> {
-    if (this.isClosed || call.arrived.isOpen()) return Effect.succeed(!this.isClosed)
+  #untilArrived(feed: LiveFeed, call: PendingWrite): Effect.Effect<boolean> {
+    if (this.#isClosed || call.arrived.isOpen()) return Effect.succeed(!this.#isClosed)
     feed.recordResponse(call)
     if (call.onArrival !== undefined) return Effect.as(call.arrived.await, true)
     let isInTime = true
@@ -246,76 +256,78 @@ export class LiveQueries implements LiveClient {
       isInTime = false
       feed.giveUp(call)
     })
-    const timer = this.client.fork(Effect.delay(giveUp, this.client.timeoutMillis()))
+    const timer = this.#client.fork(Effect.delay(giveUp, this.#client.timeoutMillis()))
     const arrived = Effect.map(call.arrived.await, () => isInTime)
     return Effect.onExitPrimitive(arrived, () => void timer.interruptUnsafe())
   }
 
-  private feedOf(store: string): LiveFeed {
-    let feed = this.feeds.get(store)
+  #feedOf(store: string): LiveFeed {
+    let feed = this.#feeds.get(store)
     if (feed === undefined) {
-      feed = new LiveFeed(store, { ...this.client, publish: (arrived) => this.publish(arrived) })
-      this.feeds.set(store, feed)
+      feed = new LiveFeed(store, { ...this.#client, publish: (arrived) => this.#publish(arrived) })
+      this.#feeds.set(store, feed)
     }
     return feed
   }
 
-  private readonly onConnection = (): void => {
-    const isConnected = this.servers.isConnected()
-    for (const feed of this.feeds.values()) {
+  readonly #onConnection = (): void => {
+    const isConnected = this.#servers.isConnected()
+    for (const feed of this.#feeds.values()) {
       if (!isConnected && feed.state === "open") feed.state = "broken"
       // Failed queries may work on this connection: the user may have logged in again, perhaps in another tab, or this
       // server may run another release.
-      if (isConnected && (StoreError.is(this.disconnectReason) || this.isOutdated())) feed.reopen()
+      if (isConnected && (StoreError.is(this.#disconnectReason) || this.#isOutdated())) feed.reopen()
     }
-    if (!isConnected || StoreError.is(this.disconnectReason)) this.disconnectReason = this.servers.disconnectReason()
+    if (!isConnected || StoreError.is(this.#disconnectReason)) this.#disconnectReason = this.#servers.disconnectReason()
     // If a server has refused the connection, fail the queries now. Their stream would learn of the refusal only at its
     // next attempt to open, and never if the network fails before that.
-    const denial = this.disconnectReason
-    if (StoreError.is(denial)) for (const feed of this.feeds.values()) feed.deny(denial)
-    this.publishConnection()
+    const denial = this.#disconnectReason
+    if (StoreError.is(denial)) for (const feed of this.#feeds.values()) feed.deny(denial)
+    this.#publishConnection()
   }
 
-  private readonly publishConnection = (): void => {
-    if (this.connection() !== this.latestSnapshot.connection) this.publish([])
+  readonly #publishConnection = (): void => {
+    if (this.#connection() !== this.#latestSnapshot.connection) this.#publish([])
   }
 
-  private isOutdated(): boolean {
-    for (const { entries } of this.feeds.values())
+  #isOutdated(): boolean {
+    for (const { entries } of this.#feeds.values())
       for (const { shown } of entries.values()) if (shown?.mismatch !== undefined) return true
-    return this.client.signatures.isOutdated
+    return this.#client.signatures.isOutdated
   }
 
-  private connection(): Snapshot["connection"] {
-    const isUp = this.servers.isConnected() && ![...this.feeds.values()].some(({ state }) => state === "broken")
-    if (isUp) this.disconnectReason = undefined
-    if (this.servers.hasLostStore()) return "unavailable"
+  #connection(): Snapshot["connection"] {
+    const isUp = this.#servers.isConnected() && ![...this.#feeds.values()].some(({ state }) => state === "broken")
+    if (isUp) this.#disconnectReason = undefined
+    if (this.#servers.hasLostStore() || this.#servers.stall() === "late") return "unavailable"
+    if (this.#servers.stall() === "silent") return "reconnecting"
     // "moving" means that the client is changing to another connection that is ready, for example to renew its login.
     // That is brief, and no reason to warn the user.
-    if (isUp || this.disconnectReason === "moving") return this.isOutdated() ? "outdated" : "connected"
-    if (StoreError.is(this.disconnectReason)) return "denied"
-    return this.latestSnapshot.connection === "connecting" ? "connecting" : "reconnecting"
+    if (isUp || this.#disconnectReason === "moving") return this.#isOutdated() ? "outdated" : "connected"
+    if (StoreError.is(this.#disconnectReason)) return "denied"
+    return this.#latestSnapshot.connection === "connecting" ? "connecting" : "reconnecting"
   }
 
-  private publish(arrived: ReadonlyArray<PendingWrite>, onEnd?: () => void): void {
+  #publish(arrived: ReadonlyArray<PendingWrite>, onEnd?: () => void): void {
     const results = new Map<string, QueryResult>()
-    for (const feed of this.feeds.values()) feed.addResults(results, this.results)
-    this.results = results
-    const snapshot = (this.latestSnapshot = snapshotOf(this.sender, results, this.connection()))
-    for (const { onArrival } of arrived) this.notify(onArrival)
-    this.notify(onEnd)
+    for (const feed of this.#feeds.values()) feed.addResults(results, this.#results)
+    this.#results = results
+    const snapshot = (this.#latestSnapshot = snapshotOf(this.#sender, results, this.#connection()))
+    for (const { onArrival } of arrived) this.#notify(onArrival)
+    this.#notify(onEnd)
     // A listener may cause another `publish`, which notifies all listeners of a newer snapshot. The remaining ones must
     // not get this older snapshot after that.
-    for (const listener of this.listeners) if (this.latestSnapshot === snapshot) this.notify(() => listener(snapshot))
+    for (const listener of this.#listeners)
+      if (this.#latestSnapshot === snapshot) this.#notify(() => listener(snapshot))
     for (const call of arrived) call.arrived.openUnsafe()
   }
 
   /** Calls a listener. If it throws, the error is only logged, so that the other listeners keep working. */
-  private notify(listener: (() => void) | undefined): void {
+  #notify(listener: (() => void) | undefined): void {
     try {
       listener?.()
     } catch (defect) {
-      this.client.fork(Effect.logError("A live query listener threw an error", defect))
+      this.#client.fork(Effect.logError("A live query listener threw an error", defect))
     }
   }
 }

@@ -59,10 +59,12 @@ export interface Snapshot {
   /** Like `get`. For a blocked query it returns the last result, which may be from an older version than the others. */
   latest<A, E>(query: LiveQuery<A, E>): Exit.Exit<A, E | StoreError> | undefined
   /**
-   * Results are kept while the client reconnects. `"denied"`: the server has refused the client, usually because its
-   * login is missing or has expired. All queries then fail, until a later attempt to connect succeeds.
+   * `"reconnecting"`: the connection is broken or silent. Results are kept meanwhile.
    *
-   * `"unavailable"`: the server has lost its store, so results may be stale. Only a WebSocket learns of that.
+   * `"denied"`: the server has refused the client, usually because its login is missing or has expired. All queries
+   * then fail, until a later attempt to connect succeeds.
+   *
+   * `"unavailable"`: the server's store does not respond, so results may be stale.
    *
    * `"outdated"`: the server runs another release, or has another store, and some calls or results are incompatible.
    * All others keep working. Offer a reload.

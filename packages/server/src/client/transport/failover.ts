@@ -103,6 +103,10 @@ class Failover<L extends Link> {
   /** See `Servers`. */
   readonly unresumable = { count: 0 }
   readonly onSilence = new Set<() => void>()
+  readonly onStatus = new Set<() => void>()
+  stall: ReturnType<Servers["stall"]>
+  /** How many bytes the connection had read when it stalled. Only later ones end the stall. */
+  #bytesAtStall = 0
   readonly #shouldLeave = Latch.makeUnsafe()
 
   constructor(servers: ReadonlyArray<Server>, transport: Transport<L>, failoverMillis: number | undefined) {
@@ -143,7 +147,7 @@ class Failover<L extends Link> {
       this.current = connection
       this.#lateChecks = this.#timedOut = 0
       this.#needsLogin = false
-      this.#denial = undefined
+      this.#denial = this.stall = undefined
       this.#shouldLeave.closeUnsafe()
       yield* Effect.forkScoped(this.#watch(connection, ping, leaseMillis))
       if (connection.login?.expiry !== undefined) yield* Effect.forkScoped(this.#renew(connection))
@@ -157,6 +161,13 @@ class Failover<L extends Link> {
     const order = [present.server, ...this.#order.slice(0, -1)]
     const next = renewed(present, dial(order, this.#transport, timeouts, timeouts.silenceMillis), this.unresumable)
     return Effect.map(next, (found) => this.#moveTo(found, present.socket, "the client renewed its login"))
+  }
+
+  #setStall(stall: typeof this.stall): void {
+    this.#bytesAtStall = this.current?.socket.bytesRead ?? 0
+    if (stall === this.stall) return
+    this.stall = stall
+    for (const listener of this.onStatus) listener()
   }
 
   #moveTo(better: Connection<L>, present: L, why: string): void {
@@ -176,13 +187,7 @@ class Failover<L extends Link> {
     return Effect.andThen(this.backoff.wait(timeouts.backoffMillis, this.#needsLogin), dialed)
   }
 
-  /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
-  #watch(
-    { isLate, roundTripMillis = 0, server, socket }: Connection<L>,
-    ping: Uint8Array | string,
-    leaseMillis: number
-  ): Effect.Effect<void> {
-    const timeouts = this.#timeouts
+  #checkMillis(roundTripMillis: number, leaseMillis: number): number {
     const slowdown = this.#transport.browser === undefined ? factorWhenAlone : factorInBrowser
     // With one address, the checks are further apart. That factor shrinks if the lease is shorter than the default,
     // because the client must then notice a dead connection sooner.
@@ -190,7 +195,17 @@ class Failover<L extends Link> {
     // On a slow link, the response to a ping could take several checks. A browser client would mistake that for
     // silence, reconnect and log in again. So its checks are at least half a round trip apart.
     const minCheckMillis = this.#transport.browser === undefined ? 0 : roundTripMillis / 2
-    const checkMillis = Math.max(minCheckMillis, timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
+    return Math.max(minCheckMillis, this.#timeouts.checkMillis * (this.#servers.length > 1 ? 1 : factor))
+  }
+
+  /** Pings while nothing arrives. Replaces the connection if it stays silent, or if `leave` asks for it. */
+  #watch(
+    { isLate, roundTripMillis = 0, server, socket }: Connection<L>,
+    ping: Uint8Array | string,
+    leaseMillis: number
+  ): Effect.Effect<void> {
+    const timeouts = this.#timeouts
+    const checkMillis = this.#checkMillis(roundTripMillis, leaseMillis)
     const maxSilentChecks = () => checksPerSilence * 2 ** Math.min(maxDoublings, Math.max(0, this.#departures - 1))
     let silentChecks = isLate === true ? maxSilentChecks() : 0
     let healthyChecks = 0
@@ -203,6 +218,7 @@ class Failover<L extends Link> {
     const hasReceived = () => this.#lateChecks === 0 && (socket.bytesRead > received || socket.readableLength > 0)
     const isSilent = () => silentChecks >= maxSilentChecks() && !hasReceived()
     const check = Effect.sync(() => {
+      if (hasReceived() && socket.bytesRead > this.#bytesAtStall) this.#setStall(undefined)
       const isActive = this.backoff.reset() || socket.bytesWritten > sent
       idleChecks = isActive ? 0 : hasReceived() ? maxIdleChecks : Math.max(0, idleChecks - 1)
       silentChecks = hasReceived() || idleChecks > 0 ? 0 : silentChecks + 1
@@ -218,12 +234,19 @@ class Failover<L extends Link> {
       const wasSilent = silentChecks >= maxSilentChecks()
       const order = wasSilent || this.#servers.length === 1 ? this.#order : this.#order.slice(0, -1)
       if (wasSilent) for (const listener of this.onSilence) listener()
-      const found = yield* Effect.option(dial(order, this.#transport, timeouts, timeouts.connectMillis))
+      if (isSilent()) this.#setStall(this.#lateChecks > 0 ? "late" : (this.stall ?? "silent"))
+      const dialed = yield* Effect.result(dial(order, this.#transport, timeouts, timeouts.connectMillis))
       this.#shouldLeave.closeUnsafe()
-      if (found._tag === "None") return
+      if (dialed._tag === "Failure") {
+        // The login has ended during the silence, and the server's close was lost. No better connection will come.
+        if (isSilent() && Schema.is(Unauthenticated)(dialed.failure)) socket.destroy(new Error("the login has ended"))
+        return
+      }
+      const found = dialed.success
+      if (found.isLate === true && isSilent()) this.#setStall("late")
       // Stay with the present connection if the new one is no better, or if the old server has responded meanwhile.
-      if (found.value.isLate === true || (wasSilent && !isSilent())) {
-        found.value.socket.destroy()
+      if (found.isLate === true || (wasSilent && !isSilent())) {
+        found.socket.destroy()
         // The only server is slow, and a new connection after each check would slow it further.
         if (this.#servers.length === 1) silentChecks = 0
         return
@@ -231,14 +254,14 @@ class Failover<L extends Link> {
       // `#departures` is meant to count servers that may be blocked. If the old connection had worked, and the same
       // address responds on a new one, only the connection was lost. That must not raise the failure-detection timeout,
       // because a slow failover could make the client lose its locks.
-      const mayBeBlocked = found.value.server !== server || healthyChecks === 0
+      const mayBeBlocked = found.server !== server || healthyChecks === 0
       if (wasSilent && mayBeBlocked) this.#departures++
       // The end of the old connection interrupts this fiber, so the log comes first.
       const log = wasSilent ? logSilence(server, silentChecks * checkMillis) : Effect.void
       const why = wasSilent ? "the server was silent" : "its store is not responding"
       yield* Effect.ensuring(
         log,
-        Effect.sync(() => this.#moveTo(found.value, socket, why))
+        Effect.sync(() => this.#moveTo(found, socket, why))
       )
       return yield* Effect.never
     })
@@ -257,7 +280,14 @@ class Failover<L extends Link> {
    */
   readonly noteLate = Effect.sync(() => void (this.#lateChecks = 3))
 
+  /** A browser that is offline may still reach its own machine. So the connection stays, and the client soon pings. */
+  readonly noteOffline = (): void => {
+    this.backoff.hurry()
+    this.#setStall("silent")
+  }
+
   close(): void {
+    this.#transport.browser?.removeEventListener?.("offline", this.noteOffline)
     this.#better?.socket.destroy()
   }
 }
@@ -270,6 +300,7 @@ export const connectToAny = Effect.fnUntraced(function* <L extends Link>(
 ) {
   const failover = new Failover(servers, transport, failoverMillis)
   yield* Effect.addFinalizer(() => Effect.sync(() => failover.close()))
+  transport.browser?.addEventListener?.("offline", failover.noteOffline)
   yield* failover.backoff.listen
   const ping = yield* frameOf(constPing, transport.serialization)
   const opened = failover.open(ping, yield* currentLeaseMillis)
@@ -286,7 +317,6 @@ export const layerProtocol = <L extends Link>(
     Effect.gen(function* () {
       const { failover, socket } = yield* connectToAny(servers, transport, failoverMillis)
       const [onConnect, onDisconnect] = [new Set<() => void>(), new Set<() => void>()]
-      const onStoreStatus = new Set<() => void>()
       let isOpen = false
       let hasLostStore = false
       const hooks = {
@@ -309,7 +339,7 @@ export const layerProtocol = <L extends Link>(
         protocol.run(-1, (message: { readonly _tag: string; readonly hasLostStore?: boolean }) => {
           if (message.hasLostStore === undefined) return message._tag === "Ping" ? failover.noteLate : Effect.void
           hasLostStore = message.hasLostStore
-          for (const listener of onStoreStatus) listener()
+          for (const listener of failover.onStatus) listener()
           return hasLostStore ? failover.noteLate : Effect.void
         })
       )
@@ -320,7 +350,8 @@ export const layerProtocol = <L extends Link>(
         state: () => failover.current,
         reportsConnections: true,
         hasLostStore: () => hasLostStore,
-        onStoreStatus,
+        stall: () => (isOpen ? failover.stall : undefined),
+        onStatus: failover.onStatus,
         disconnectReason: failover.disconnectReason,
         hurry: failover.backoff.hurry,
         onConnect,
