@@ -129,6 +129,16 @@ const suite = () => {
     await expectAllEdits([ada, bob])
   })
 
+  it("warns before leaving with a pending edit, but not with a pending heartbeat", async () => {
+    const ada = await openTab(browser, await startSite(), "ada")
+    const warns = () => ada.page.evaluate(`!dispatchEvent(new Event("beforeunload", { cancelable: true }))`)
+    await ada.setOffline(true)
+    await ada.shown("#pending").not.toEqual(["0"])
+    expect(await warns()).toBe(false)
+    await ada.edit("add", "task")
+    expect(await warns()).toBe(true)
+  })
+
   it("loses no edit in rolling deploys, and old tabs keep their rows when a task moves to a new column", async () => {
     const { ada, bob, site } = await start()
     const workDuringDeploy = async (release: number, connection: string) => {

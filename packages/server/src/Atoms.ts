@@ -18,7 +18,8 @@ import * as Layer from "effect/Layer"
 import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
-import { checkOptions } from "@weft/domain/internal/client"
+import { checkOptions, wholeOption } from "@weft/domain/internal/client"
+import { logoutAtom } from "./atoms/logout.ts"
 import { mutationAtom, type MutationOptions } from "./atoms/mutation.ts"
 import { pagesAtom } from "./atoms/pages.ts"
 import { queryAtom } from "./atoms/query.ts"
@@ -88,6 +89,11 @@ export interface Pages<Entries> {
  */
 export interface Mutation<P, A, E> extends Atom.Writable<AsyncResult<A, E>, P> {
   /**
+   * The calls that the queries don't include yet, oldest first. A call whose `isSent` is `false` has not left the page.
+   * One that was sent may have taken effect.
+   */
+  readonly pending: Atom.Atom<ReadonlyArray<{ readonly payload: P; readonly isSent: boolean }>>
+  /**
    * An atom whose value is a function that makes a call, and returns that call's own outcome:
    * `const create = useAtomValue(add.promise)`.
    */
@@ -114,11 +120,19 @@ export interface Atoms<A extends Declarations> {
    * Like `query`, for a query that is declared with `Paging`. A write to the atom loads one more page, and the result
    * is `waiting` until that page has arrived. All loaded pages stay live, without gaps or duplicates.
    *
-   * - Cost: one subscription for each page.
+   * - Errors: as `query`. But a list that outgrows the server's `maxLiveBytes` fails with its rows as previous value.
+   * - Cost: one subscription for each page. New entries add pages.
    */
   readonly pages: <N extends Names<A, "pages">>(
     name: N,
-    payload: SignatureAt<A, N>["payload"]
+    payload: SignatureAt<A, N>["payload"],
+    options?: {
+      /**
+       * Bounds an endless feed: a list that has this many pages more than the user has loaded drops its last ones. By
+       * default, it drops none.
+       */
+      readonly maxExtraPages?: number | undefined
+    }
   ) => Atom.Writable<AsyncResult<Pages<SignatureAt<A, N>["success"]>, SignatureAt<A, N>["error"]>, void>
   /**
    * Creates an atom that calls a function with each payload that you write to it. Create it once, outside of
@@ -140,8 +154,22 @@ export interface Atoms<A extends Declarations> {
        * have the outcome of the first one, even after a page reload (`ServerFunction.CallOptions`).
        */
       readonly idempotencyKey?: ((payload: SignatureAt<A, N>["payload"]) => string | undefined) | undefined
+      /**
+       * Whether the browser asks the user before it leaves the page while a call is pending. Default `true`. Turn it
+       * off for calls that may be lost, such as heartbeats.
+       */
+      readonly warnOnLeave?: boolean | undefined
     }
   ) => Mutation<SignatureAt<A, N>["payload"], SignatureAt<A, N>["success"], SignatureAt<A, N>["error"]>
+  /**
+   * Creates an atom that logs out by a POST to `url`, your route that ends the session. Create it once, outside of
+   * components. A write immediately ends the pending mutations and forgets all results, also in the other tabs that
+   * read this atom. A call that was not sent by then is never sent.
+   *
+   * The request is repeated until it succeeds, and the browser warns before leaving until then. The value is `"sending"`,
+   * and `"retrying"` after a failed request. Show no data unless it is `"idle"`: the session is still valid.
+   */
+  readonly logout: (url: string) => Atom.Writable<"idle" | "sending" | "retrying", void>
   /** The number of pending mutation calls. A page reload would lose those that were not sent. */
   readonly pendingMutations: Atom.Atom<number>
   /** The state of the connection. Queries keep their results while it is `"reconnecting"`. */
@@ -187,11 +215,11 @@ export const make = <const A extends Declarations>(
       .withUpdates(name, queryAtom(view, handles[name].with(payload)), (value, update) => update(value, payload))
       .pipe(Atom.withServerValueInitial)
   )
-  const lists = Atom.family(([name, payload]: Key) =>
+  const lists = Atom.family(([maxExtraPages, name, payload]: readonly [number | undefined, ...Key]) =>
     view
       .withUpdates(
         name,
-        pagesAtom(view, (span) => handles[name].with({ ...payload, ...span })),
+        pagesAtom(view, (span) => handles[name].with({ ...payload, ...span }), maxExtraPages),
         (list, update) => ({ ...list, entries: update(list.entries, payload) })
       )
       .pipe(Atom.withServerValueInitial)
@@ -199,7 +227,12 @@ export const make = <const A extends Declarations>(
   const connection = Atom.map(view.snapshot, (snapshot) => snapshot?.connection ?? "connecting")
   const atoms = {
     query: (name: PropertyKey, payload: unknown = {}) => queries(keyOf(name, payload)),
-    pages: (name: PropertyKey, payload: unknown) => lists(keyOf(name, payload)),
+    pages: (name: PropertyKey, payload: unknown, given?: { readonly maxExtraPages?: number }) => {
+      checkOptions("A list", given, { maxExtraPages: true })
+      const max = given?.maxExtraPages
+      return lists([max === undefined ? max : wholeOption("maxExtraPages", max), ...keyOf(name, payload)])
+    },
+    logout: (route: string) => logoutAtom(runtime, route),
     mutation: (name: PropertyKey, given?: MutationOptions<unknown>) => mutationAtom(view, handles[name], given),
     pendingMutations: Atom.withServerValue(view.openCalls, () => 0),
     connection: Atom.withServerValue(connection, () => "connecting" as const),

@@ -79,12 +79,6 @@ interface State {
 }
 
 /**
- * Pages that grow are split, so a list that stays open on a busy feed would get more pages forever. It may have at most
- * this many pages more than the user has asked for. Beyond that, it drops its last ones.
- */
-const maxExtraPages = 50
-
-/**
  * The `untilCursor` of a page that reaches the end of its range. Such a page also gets the entries that are added at
  * the end later, so a complete list stays complete.
  */
@@ -109,7 +103,7 @@ export const loadMore = <A>(list: List<A>): List<A> => {
 }
 
 /** Returns where the pages of a list should end. The end of the last one is `undefined` if it has yet to load. */
-const endsOf = ({ loads, more, peaks, shown }: State, pages: ReadonlyArray<Page<unknown>>) =>
+const endsOf = ({ loads, more, peaks, shown }: State, pages: ReadonlyArray<Page<unknown>>, maxExtraPages: number) =>
   shown
     .flatMap((span, i): ReadonlyArray<string | undefined> => {
       const { entries, next = endOfRange, splitAt } = pages[i]!
@@ -126,13 +120,15 @@ const endsOf = ({ loads, more, peaks, shown }: State, pages: ReadonlyArray<Page<
     .slice(0, loads + maxExtraPages)
 
 /** Decides which spans replace the shown ones, if any. */
-const planSpans = (state: State, pages: ReadonlyArray<Page<unknown>>): State => {
+const planSpans = (state: State, pages: ReadonlyArray<Page<unknown>>, maxExtraPages: number): State => {
   const { more, shown } = state
-  const ends = endsOf(state, pages)
+  const ends = endsOf(state, pages, maxExtraPages)
+  const byCursor = new Map(shown.map((span) => [span.cursor, span]))
   const coming = ends.map((untilCursor, i): Span => {
     const cursor = ends[i - 1]
-    const known = shown.find((span) => span.cursor === cursor && span.untilCursor === untilCursor)
-    return known ?? { ...(cursor !== undefined && { cursor }), ...(untilCursor !== undefined && { untilCursor }) }
+    const known = byCursor.get(cursor)
+    if (known !== undefined && known.untilCursor === untilCursor) return known
+    return { ...(cursor !== undefined && { cursor }), ...(untilCursor !== undefined && { untilCursor }) }
   })
   if (isSame(coming, shown)) return { ...state, more: "done" }
   return { ...state, coming, more: more === "wanted" ? "coming" : more }
@@ -148,8 +144,15 @@ const isSame = <A>(a: ReadonlyArray<A>, b: ReadonlyArray<A>): boolean =>
  *
  * It splits pages that have grown, and joins those that have shrunk. A page stays until its replacements have
  * loaded. If a page grows so fast that it loses entries before that, the list keeps its earlier `entries` meanwhile.
+ *
+ * So a list grows with its range. To bound an endless feed, set `maxExtraPages`: a list that has this many pages more
+ * than the user has asked for drops its last ones.
  */
-export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | undefined): List<A> => {
+export const update = <A>(
+  list: List<A>,
+  resultOf: (span: Span) => Page<A> | undefined,
+  maxExtraPages: number = Number.POSITIVE_INFINITY
+): List<A> => {
   let state = list["~state"]
   const isLoaded = (spans: ReadonlyArray<Span>) => spans.every((span) => resultOf(span) !== undefined)
   do {
@@ -162,7 +165,8 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
     if (state.coming !== undefined || !isLoaded(shown)) break
     state = planSpans(
       state,
-      shown.map((span) => resultOf(span)!)
+      shown.map((span) => resultOf(span)!),
+      maxExtraPages
     )
   } while (state.coming !== undefined)
 
@@ -176,8 +180,8 @@ export const update = <A>(list: List<A>, resultOf: (span: Span) => Page<A> | und
     if (hasGap) break
   }
   // While there is a gap, the list keeps showing its earlier entries. But on a feed that outgrows its pages all the
-  // time, it would then never show anything new. Such a list soon reaches the limit of pages, and from then on shows
-  // the entries up to the gap.
+  // time, it would then never show anything new. With `maxExtraPages`, such a list soon reaches that limit, and from then
+  // on shows the entries up to the gap.
   const keepsEarlierEntries = hasGap && state.shown.length < state.loads + maxExtraPages
   const entries = keepsEarlierEntries
     ? list.entries

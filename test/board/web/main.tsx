@@ -12,7 +12,7 @@ const team = search.get("team")!
 const { api, Column, Task } = boardOf(Number(search.get("release")))
 
 const client = Atoms.make(api, "/weft")
-const beat = client.mutation("beat")
+const beat = client.mutation("beat", { warnOnLeave: false })
 const add = client.mutation("add", {
   optimistic: ({ id, title }) => ({
     tasks: (all) => [{ id, title, column: "todo" }, ...all],

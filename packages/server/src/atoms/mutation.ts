@@ -3,7 +3,7 @@
  * optimistic updates show in the live queries until the real change arrives (`view.ts`).
  *
  * Effect's `Atom.fn` is not suitable. It would interrupt a call when the next one begins. With `concurrent`, it would
- * show the result of the oldest call (`findings/effect-atom-concurrent-result.sh`).
+ * show the result of the oldest call (Effect 4.2).
  */
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -14,10 +14,12 @@ import * as Atom from "effect/reactivity/Atom"
 import * as AtomRegistry from "effect/reactivity/AtomRegistry"
 import { checkOptions } from "@weft/domain/internal/client"
 import { copyOf } from "../client/calls/copyOf.ts"
+import { OnSend } from "../client/live/LiveQueries.ts"
 import type { Remote } from "../client/Remote.ts"
 import type { CallOptions } from "../collections/functions/serverFunction.ts"
 import { offerOutcome } from "./ownOutcome.ts"
-import type { Client, Result, Updates, View } from "./view.ts"
+import type { Call, Client, PendingCall, Result, Updates, View } from "./view.ts"
+import { warnOnLeave } from "./warnOnLeave.ts"
 
 /**
  * Combines the overlapping calls of one atom into one result: the first failure, or else the result of the newest call.
@@ -57,6 +59,46 @@ interface State<A> {
 export interface MutationOptions<P> {
   readonly optimistic?: ((payload: P) => Updates) | undefined
   readonly idempotencyKey?: ((payload: P) => string | undefined) | undefined
+  readonly warnOnLeave?: boolean | undefined
+}
+
+/** Sends a call, and shows it until the queries include it. */
+const send = <A, E>(
+  client: Client,
+  callEffect: Effect.Effect<A, E, Remote>,
+  call: Pick<Call, "handle" | "key" | "owner">,
+  payload: unknown,
+  predict: () => Updates | undefined
+) => {
+  const { context, counts, live, pending } = client
+  // After a double click, two calls have one idempotency key. Only one takes effect, so only one shows its updates.
+  const isRepeat =
+    call.key !== undefined && [...pending].some(({ handle, key }) => handle === call.handle && key === call.key)
+  const updates = (isRepeat ? undefined : predict()) ?? {}
+  const pendingCall = { ...call, updates, hasFailed: false, shown: { payload, isSent: false } }
+  const onSend = () => {
+    if (pendingCall.shown.isSent) return
+    pendingCall.shown = { payload, isSent: true }
+    // Not now, because a listener could make a call in the middle of this one's send.
+    queueMicrotask(() => client.show?.())
+  }
+  pending.add(pendingCall)
+  counts.open++
+  const mutation = live.mutate(
+    Effect.provideService(callEffect, OnSend, onSend),
+    () => void pending.delete(pendingCall)
+  )
+  const fiber = Effect.runForkWith(context)(mutation)
+  fiber.addObserver((exit) => {
+    pendingCall.hasFailed = Exit.isFailure(exit)
+    if (pendingCall.hasFailed) counts.failed++
+    counts.open--
+    client.show?.()
+  })
+  // `show` notifies the listeners of the atoms, and one of them may make the next call immediately. So it must come
+  // after `live.mutate` has queued this call, or the two calls would be sent in the wrong order.
+  client.show?.()
+  return Fiber.join(fiber)
 }
 
 export const mutationAtom = <P, A, E>(
@@ -64,32 +106,8 @@ export const mutationAtom = <P, A, E>(
   call: (payload: P, options: CallOptions) => Effect.Effect<A, E, Remote>,
   options: MutationOptions<P> = {}
 ) => {
-  checkOptions("A mutation", options, { optimistic: true, idempotencyKey: true })
+  checkOptions("A mutation", options, { optimistic: true, idempotencyKey: true, warnOnLeave: true })
   const { idempotencyKey: keyOf, optimistic } = options
-  const send = (callEffect: ReturnType<typeof call>, payload: P, key: string | undefined, client: Client) => {
-    const { context, counts, live, pending } = client
-    // After a double click, two calls have one idempotency key. Only one takes effect, so only one shows its updates.
-    const isRepeat = key !== undefined && [...pending].some((other) => other.handle === call && other.key === key)
-    const pendingCall = {
-      updates: (isRepeat ? undefined : optimistic?.(payload)) ?? {},
-      hasFailed: false,
-      handle: call,
-      key
-    }
-    pending.add(pendingCall)
-    counts.open++
-    const fiber = Effect.runForkWith(context)(live.mutate(callEffect, () => void pending.delete(pendingCall)))
-    fiber.addObserver((exit) => {
-      pendingCall.hasFailed = Exit.isFailure(exit)
-      if (pendingCall.hasFailed) counts.failed++
-      counts.open--
-      client.show?.()
-    })
-    // `show` notifies the listeners of the atoms, and one of them may make the next call immediately. So it must come
-    // after `live.mutate` has queued this call, or the two calls would be sent in the wrong order.
-    client.show?.()
-    return Fiber.join(fiber)
-  }
   const state = Atom.readable((get): State<A> => {
     // After a refresh of the runtime, the next user must not see the results of the previous one.
     const before = Option.getOrUndefined(get.self<State<A>>())
@@ -101,7 +119,7 @@ export const mutationAtom = <P, A, E>(
    * `promise` and `promiseExit` read it right after their own write.
    */
   let lastCall: Fiber.Fiber<A, unknown>
-  const status = Atom.writable(
+  const status: Atom.Writable<Result<A>, P> = Atom.writable(
     (get) => get(state).calls.result,
     (context, given: P) => {
       const payload = copyOf(given)
@@ -112,10 +130,10 @@ export const mutationAtom = <P, A, E>(
         const key = keyOf?.(payload)
         const callEffect = call(payload, { idempotencyKey: key })
         return Effect.flatMap(AtomRegistry.getResult(registry, view.client), (client) =>
-          send(callEffect, payload, key, client)
+          send(client, callEffect, { handle: call, key, owner: status }, payload, () => optimistic?.(payload))
         )
       })
-      const fiber = Effect.runFork(sent)
+      const fiber = Effect.runFork(options.warnOnLeave === false ? sent : warnOnLeave(sent))
       context.refreshSelf()
       fiber.addObserver((exit) => {
         end(exit)
@@ -132,7 +150,9 @@ export const mutationAtom = <P, A, E>(
       registry.set(atom, payload)
       return run(Fiber.join(lastCall))
     })
+  const nonePending: ReadonlyArray<PendingCall<P>> = []
   return Object.assign(atom, {
+    pending: Atom.withServerValue(view.pendingOf(status), () => nonePending),
     promise: promiseAtom(Effect.runPromise),
     promiseExit: promiseAtom(Effect.runPromiseExit)
   })

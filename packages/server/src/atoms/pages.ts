@@ -26,6 +26,10 @@ const isInvalidInput = (error: unknown): boolean => StoreError.is(error) && erro
 const isOutage = (error: unknown): boolean =>
   StoreError.is(error) && error.reason._tag === "Unavailable" && error.isRetryable
 
+/** Unlike other errors, this one does not mean that the user may no longer see the rows. */
+const isTooLarge = (error: unknown): boolean =>
+  StoreError.is(error) && error.reason._tag === "LimitExceeded" && error.reason.limit === "maxLiveBytes"
+
 class Pager<A> {
   private list: Paging.List<A> = Paging.initial
   /** What the user sees. */
@@ -43,8 +47,10 @@ class Pager<A> {
   private readonly pages = new Map<Paging.Span, OpenPage<A>>()
   private readonly live: LiveClient
   private readonly queryOf: QueryOf<A>
+  private readonly maxExtraPages: number | undefined
 
-  constructor(live: LiveClient, queryOf: QueryOf<A>) {
+  constructor(live: LiveClient, queryOf: QueryOf<A>, maxExtraPages: number | undefined) {
+    this.maxExtraPages = maxExtraPages
     this.live = live
     this.queryOf = queryOf
   }
@@ -60,8 +66,9 @@ class Pager<A> {
       const query = this.queryOf(span)
       this.pages.set(span, { query, close: this.live.subscribe(query), hasLoaded: false })
     }
+    const kept = new Set(spans)
     for (const [span, { close }] of this.pages) {
-      if (spans.includes(span)) continue
+      if (kept.has(span)) continue
       this.pages.delete(span)
       close()
     }
@@ -94,13 +101,16 @@ class Pager<A> {
         this.list = Paging.initial
         return this.read(snapshot)
       } else {
-        this.shown = undefined
-        return AsyncResult.failure(exit.cause)
+        if (!Option.exists(Exit.findErrorOption(exit), isTooLarge)) this.shown = undefined
+        const previousSuccess = Option.fromUndefinedOr(
+          this.shown && AsyncResult.success<Loaded<A>, unknown>(this.shown)
+        )
+        return AsyncResult.failure(exit.cause, { previousSuccess })
       }
     }
     // Without the result of a blocked page, the list would end before that page, and the browser would scroll. So the
     // old list is kept until no page is blocked.
-    if (!isBlocked) this.list = Paging.update(this.list, (span) => results.get(span))
+    if (!isBlocked) this.list = Paging.update(this.list, (span) => results.get(span), this.maxExtraPages)
     // The update has asked for other pages. Read again, because the snapshot has their results already if another list
     // shows the same pages.
     if (this.list.spans !== spans) return this.read(snapshot)
@@ -117,11 +127,15 @@ class Pager<A> {
   }
 }
 
-export const pagesAtom = <A>(view: View, queryOf: QueryOf<A>): Atom.Writable<Result<Loaded<A>>, void> => {
+export const pagesAtom = <A>(
+  view: View,
+  queryOf: QueryOf<A>,
+  maxExtraPages: number | undefined
+): Atom.Writable<Result<Loaded<A>>, void> => {
   const { opened, result } = follow(
     view,
     (live, get) => {
-      const pager = new Pager(live, queryOf)
+      const pager = new Pager(live, queryOf, maxExtraPages)
       get.addFinalizer(() => pager.keep([]))
       return pager
     },

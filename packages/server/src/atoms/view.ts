@@ -4,7 +4,7 @@
  *
  * Both are in one atom, so an optimistic update disappears in the same step in which the real change arrives. That atom
  * is only changed inside `Atom.batch`. Otherwise an atom that reads two queries could see the new result of one
- * together with the old result of the other (`findings/effect-atom-diamond.sh`).
+ * together with the old result of the other (Effect 4.2).
  */
 import * as Cause from "effect/Cause"
 import type * as Context from "effect/Context"
@@ -27,12 +27,22 @@ export type Result<A> = AsyncResult.AsyncResult<A, unknown>
  * A call of a function with its optimistic updates. Calls are compared by object identity, because two calls may have
  * the same updates.
  */
-interface Call {
+export interface Call {
   readonly updates: Updates
   readonly hasFailed: boolean
   /** The handle of its function, and its idempotency key. */
   readonly handle: unknown
   readonly key: string | undefined
+  /** The atom that has made it. */
+  readonly owner: unknown
+  readonly shown: PendingCall<unknown>
+}
+
+/** A call of a mutation that the queries don't include yet. */
+export interface PendingCall<P> {
+  readonly payload: P
+  /** `false` while it has not left the page. If `true`, it may have taken effect. */
+  readonly isSent: boolean
 }
 
 /** The server's result of a query, and the calls whose changes that result does not include yet. */
@@ -58,6 +68,7 @@ export interface View {
   /** `undefined` while there is no client. */
   readonly snapshot: Atom.Atom<Live.Snapshot | undefined>
   readonly openCalls: Atom.Atom<number>
+  readonly pendingOf: (owner: unknown) => Atom.Atom<ReadonlyArray<PendingCall<unknown>>>
   /** Returns an atom that shows the pending updates of the query `name` on top of its real result. */
   readonly withUpdates: <A>(
     name: PropertyKey,
@@ -136,7 +147,12 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
   }
 
   const openCalls = Atom.map(state, (now) => now?.open ?? 0)
-  return { client, openCalls, snapshot: Atom.map(state, (now) => now?.snapshot), withUpdates }
+  const pendingOf: View["pendingOf"] = (owner) =>
+    Atom.withEquality(
+      Atom.map(state, (now) => now?.pending.flatMap((call) => (call.owner === owner ? [call.shown] : [])) ?? []),
+      isSame
+    )
+  return { client, openCalls, pendingOf, snapshot: Atom.map(state, (now) => now?.snapshot), withUpdates }
 }
 
 /**

@@ -2,6 +2,9 @@
  * Tests the `Atoms` of a browser client against a real server. In the expected texts, "…" marks a waiting result.
  * `test/billing/portal.browser.test.ts` tests them with React in Chromium.
  */
+import { once } from "node:events"
+import { createServer } from "node:http"
+import type { AddressInfo } from "node:net"
 import { RegistryContext, useAtomSet } from "@effect/atom-react"
 import { assert, it } from "@effect/vitest"
 import { Cause, Context, Effect, Layer, Schema } from "effect"
@@ -126,6 +129,63 @@ it.live("a mutation whose response is lost takes effect once, and its optimistic
     yield* result.shows("1")
     assert.deepStrictEqual([...new Set(count.texts)], ["…", "0", "1"])
     assert.deepStrictEqual(connection.texts, ["connecting", "connected", "reconnecting", "connected"])
+  })
+)
+
+it.live("a mutation lists its own pending calls, and says which of them have left the page", () =>
+  Effect.gen(function* () {
+    const { client, like, link, registry, user, watch } = yield* start
+    const pending = watch(like.pending, (calls) => calls.map(({ isSent, payload }) => `${payload.by} ${isSent}`).join())
+    const others = watch(client.mutation("like").pending, String)
+    const connection = watch(client.connection, String)
+    yield* connection.shows("connected")
+    link.swallowResponses()
+    registry.set(like, { by: 1 })
+    yield* pending.shows("1 true")
+    user.token = ""
+    link.cut()
+    yield* connection.shows("denied")
+    registry.set(like, { by: 2 })
+    assert.strictEqual(pending.texts.at(-1), "1 true,2 false")
+    user.token = "ada"
+    yield* pending.shows("")
+    assert.deepStrictEqual(others.texts, [""])
+  })
+)
+
+it.live("a logout drops the pending calls of all tabs, and repeats its request until that succeeds", () =>
+  Effect.gen(function* () {
+    const { client, like, link, local, registry, user, watch } = yield* start
+    const otherTab = Context.get(yield* Layer.build(Layer.fresh(AtomRegistry.layer)), AtomRegistry.AtomRegistry)
+    const methods: Array<string | undefined> = []
+    const site = createServer(({ method }, response) => {
+      const hasFailed = methods.push(method) === 1
+      // The old token lets the client in while the logout is not confirmed.
+      user.token = hasFailed ? "ada" : ""
+      response.writeHead(hasFailed ? 503 : 200).end()
+    })
+    yield* Effect.addFinalizer(() => Effect.sync(() => site.close().closeAllConnections()))
+    yield* Effect.promise(() => once(site.listen(0, "127.0.0.1"), "listening"))
+    const logout = client.logout(`http://127.0.0.1:${(site.address() as AddressInfo).port}`)
+    const [state, tabs] = [watch(logout, String), [registry, otherTab]]
+    for (const tab of tabs) for (const atom of [logout, client.connection]) tab.mount<unknown>(atom)
+    const allAre = (wanted: string) => until(() => tabs.every((tab) => tab.get(client.connection) === wanted))
+    yield* allAre("connected")
+    user.token = ""
+    link.cut()
+    yield* allAre("denied")
+    const calls = tabs.map((tab) =>
+      tab
+        .get(like.promise)({ by: 1 })
+        .catch(({ reason }) => reason._tag)
+    )
+
+    for (let click = 0; click < 2; click++) registry.set(logout, undefined)
+    assert.deepStrictEqual(yield* Effect.promise(() => Promise.all(calls)), ["Closed", "Closed"])
+    yield* state.shows("idle")
+    yield* until(() => registry.get(client.connection) === "denied")
+    assert.deepStrictEqual(state.texts, ["idle", "sending", "retrying", "idle"])
+    assert.deepStrictEqual([methods, yield* local(likes.get)], [["POST", "POST"], 0])
   })
 )
 
@@ -401,6 +461,8 @@ it.for(["/weft", "ws://127.0.0.1:1"])("a render on the server shows loading, and
   assert.strictEqual(textOf(rendered(client.mutation("like"))), "")
   assert.strictEqual(rendered(client.connection), "connecting")
   assert.strictEqual(rendered(client.pendingMutations), 0)
+  assert.deepStrictEqual(rendered(client.mutation("like").pending), [])
+  assert.strictEqual(rendered(client.logout("/logout")), "idle")
   assert.isFunction(rendered(client.mutation("like").promise))
   assert.isFalse(registry.getNodes().has(client.runtime))
   if (url === "/weft") assert.strictEqual(rendered(Atom.map(client.query("me", {}), textOf)), "…")

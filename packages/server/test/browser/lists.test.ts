@@ -3,7 +3,7 @@
  * `collections/paging.test.ts` has the law for generated edits.
  */
 import { assert, it } from "@effect/vitest"
-import { Context, Effect, Layer, Schema } from "effect"
+import { Array, Context, Effect, Layer, Schema } from "effect"
 import { AsyncResult, AtomRegistry } from "effect/reactivity"
 import { DCounter, DMap } from "@weft/domain"
 import { until } from "@weft/domain/test/until"
@@ -43,8 +43,8 @@ const served = Api.implement(api, {
 
 const store = (...ids: ReadonlyArray<number>) => tasks.setMany(ids.map((id) => [id, { id }]))
 
-const start = Effect.fnUntraced(function* (...ids: ReadonlyArray<number>) {
-  const { local, ports } = yield* world(served)
+const start = Effect.fnUntraced(function* (ids: ReadonlyArray<number>, limits: { maxLiveBytes?: number } = {}) {
+  const { local, ports } = yield* world(served, limits)
   yield* local(store(...ids))
   const registry = Context.get(yield* Layer.build(AtomRegistry.layer), AtomRegistry.AtomRegistry)
   const client = Atoms.make(api, `ws://127.0.0.1:${ports[0]}`)
@@ -63,7 +63,7 @@ const start = Effect.fnUntraced(function* (...ids: ReadonlyArray<number>) {
 
 it.live("an inserted row displaces no loaded row, and unchanged rows keep their object identity", () =>
   Effect.gen(function* () {
-    const { client, local, registry, rows, seen, shows } = yield* start(1, 2, 3)
+    const { client, local, registry, rows, seen, shows } = yield* start([1, 2, 3])
     registry.mount(client.query("all", {}))
     const all = () => AsyncResult.getOrElse(registry.get(client.query("all", {})), () => [])
     yield* until(() => all().length === 3)
@@ -77,7 +77,7 @@ it.live("an inserted row displaces no loaded row, and unchanged rows keep their 
 
 it.live("an optimistic row at the end of a fully loaded list stays visible after its commit", () =>
   Effect.gen(function* () {
-    const { client, local, registry, seen, shows } = yield* start(1, 2)
+    const { client, local, registry, seen, shows } = yield* start([1, 2])
     const add = client.mutation("add", { optimistic: (task) => ({ list: (rows) => [...rows, task] }) })
     registry.mount(add)
     registry.set(add, { id: 3 })
@@ -89,7 +89,7 @@ it.live("an optimistic row at the end of a fully loaded list stays visible after
 
 it.live("a list keeps its rows when a deploy invalidates its cursors, and shows a persistent error", () =>
   Effect.gen(function* () {
-    const { list, local, registry, seen, shows } = yield* start(1, 2, 3, 5, 6)
+    const { list, local, registry, seen, shows } = yield* start([1, 2, 3, 5, 6])
     registry.set(list, undefined)
     yield* shows("1,2,3,5")
     let hasWaited = false
@@ -102,9 +102,33 @@ it.live("a list keeps its rows when a deploy invalidates its cursors, and shows 
   })
 )
 
+it.live("a busy list keeps its loaded rows, unless it has maxExtraPages", () =>
+  Effect.gen(function* () {
+    const { client, local, registry, seen, shows } = yield* start([1, 2, 3])
+    const bounded = client.pages("list", {}, { maxExtraPages: 1 })
+    registry.mount(bounded)
+    yield* AtomRegistry.getResult(registry, bounded)
+    yield* local(store(...Array.range(-250, 0)))
+    yield* shows(Array.range(-250, 2).join())
+    assert.isTrue(seen.every((text) => text.endsWith("1,2")))
+    const { entries, hasMore } = yield* AtomRegistry.getResult(registry, bounded, { suspendOnWaiting: true })
+    assert.deepStrictEqual([entries[0], entries.length <= 16, hasMore], [{ id: -250 }, true, true])
+    assert.throws(() => client.pages("list", {}, { maxExtraPages: -1 }), /maxExtraPages must be a whole number/)
+  })
+)
+
+it.live("a list that outgrows maxLiveBytes fails, and keeps its rows", () =>
+  Effect.gen(function* () {
+    const { list, local, registry, seen } = yield* start([1, 2, 3], { maxLiveBytes: 20_000 })
+    yield* local(store(...Array.range(-250, 0)))
+    yield* until(() => registry.get(list)._tag === "Failure")
+    assert.deepStrictEqual(seen, ["1,2"])
+  })
+)
+
 it.live("a list has no rows while its reader is not authorized", () =>
   Effect.gen(function* () {
-    const { local, seen, shows } = yield* start(1, 2, 3)
+    const { local, seen, shows } = yield* start([1, 2, 3])
     yield* Effect.all([local(bans.add(1)), local(store(0)), shows("")])
     yield* Effect.andThen(local(bans.add(-1)), shows("0,1,2"))
     assert.deepStrictEqual(seen, ["1,2", "", "0,1,2"])

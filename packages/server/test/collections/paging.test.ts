@@ -111,13 +111,13 @@ it.live("five live pages over RPC equal the store after 1,000 random changes", (
 )
 
 /** A client whose results are all of one version. `step` reads them again, and loads each new page if `loads` says so. */
-const listOf = (read: (span: Paging.Span) => ReturnType<typeof feed>) => {
+const listOf = (read: (span: Paging.Span) => ReturnType<typeof feed>, maxExtraPages?: number) => {
   let results = new Map<Paging.Span, Paging.Page<Entry>>()
   const self: { list: Paging.List<Entry> } = { list: Paging.initial }
   const step = Effect.fnUntraced(function* (loads: () => boolean = () => true) {
     const spans = self.list.spans.filter((span) => results.has(span) || loads())
     results = new Map(yield* Effect.forEach(spans, (span) => Effect.map(read(span), (page) => [span, page] as const)))
-    return (self.list = Paging.update(self.list, (span) => results.get(span)))
+    return (self.list = Paging.update(self.list, (span) => results.get(span), maxExtraPages))
   })
   /** Steps until the pages stay the same. */
   const settle = Effect.fnUntraced(function* () {
@@ -204,9 +204,9 @@ it.effect("a list keeps all entries while it splits a page, and joins pages that
   }).pipe(Effect.provide(Store.layerMemory))
 )
 
-it.effect("a list keeps its entries when a page overflows, and drops its last pages at its limit of pages", () =>
+it.effect("a list keeps its entries when a page overflows, and drops its last pages beyond maxExtraPages", () =>
   Effect.gen(function* () {
-    const client = listOf(newest)
+    const client = listOf(newest, 50)
     yield* fill(0, 6)
     yield* client.loadMore()
     yield* fill(6, 400)
@@ -224,7 +224,7 @@ it.effect("a list keeps its entries when a page overflows, and drops its last pa
 
 it.effect("a list whose entries are mostly removed again does not reach its limit of pages", () =>
   Effect.gen(function* () {
-    const client = listOf(newest)
+    const client = listOf(newest, 50)
     yield* client.settle()
     for (let key = 0; key < 240; key += 4) {
       yield* Effect.andThen(fill(key, key + 4), scores.removeMany([key - 9, key - 10, key - 11]))
