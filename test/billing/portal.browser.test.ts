@@ -35,6 +35,7 @@ const readPageScript = `({
   isBusy: document.querySelector("[aria-busy=true]") !== null,
   rows: [...document.querySelectorAll("tr")].map((row) => [...row.cells].map((cell) => cell.textContent))
 })`
+const stageNames = ["Pay", "Not sent yet", "Sending…", "collecting", "paid"]
 const numberIn = (text: string) => Number(text.replaceAll(/\D/g, ""))
 
 /** Records every state of a page from now on. Returns the function that gives them. */
@@ -187,7 +188,11 @@ inPortal("the customers' page in Chromium", ({ leadTo, line, open, run, serve, s
       const row = adas.locator("tr", { hasText: `Invoice ${id}` })
       await row.getByText("Pay").waitFor()
       const status = async () => Option.getOrThrow(await run(invoices.get(id))).status
-      return { row, status, pay: () => row.getByText("Pay").dispatchEvent("click") }
+      const pay = async () => {
+        await row.getByText("Pay").dispatchEvent("click")
+        await adas.getByText("Pay $5.00").dispatchEvent("click")
+      }
+      return { row, status, pay }
     }
     const changeMany = async (count: number) => {
       for (let done = 0; done < count; done += 10) {
@@ -216,7 +221,7 @@ inPortal("the customers' page in Chromium", ({ leadTo, line, open, run, serve, s
     await servers[0].kill()
     await adas.getByText("Reconnecting…").waitFor()
     await offline.pay()
-    await offline.row.getByText("collecting").waitFor()
+    await offline.row.getByText("Not sent yet").waitFor()
     expect(await offline.status()).toBe("open")
     line().cut()
     leadTo(servers[1])
@@ -234,9 +239,9 @@ inPortal("the customers' page in Chromium", ({ leadTo, line, open, run, serve, s
       const ids = rows.map(([id]) => numberIn(id))
       const own = new Set(ids.filter((id) => ownerOf(id) === ada))
       expect(ids, hint).toEqual([...own].toSorted((a, b) => b - a))
-      const owed = rows.reduce((sum, [, amount, status]) => sum + (status === "Pay" ? numberIn(amount) : 0), 0)
+      const owed = rows.reduce((sum, [, amount, status]) => sum + (status === "paid" ? 0 : numberIn(amount)), 0)
       expect(title, hint).toBe(`Ada, you owe ${dollars(owed)}`)
-      const now = new Map(rows.map(([id, , status]) => [numberIn(id), ["Pay", "collecting", "paid"].indexOf(status)]))
+      const now = new Map(rows.map(([id, , status]) => [numberIn(id), stageNames.indexOf(status)]))
       expect(
         [...stages].filter(([id, stage]) => !(now.get(id)! >= stage)),
         hint

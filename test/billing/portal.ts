@@ -8,10 +8,11 @@ import { join } from "node:path"
 import { DateTime, Effect, Exit, ManagedRuntime, Scope } from "effect"
 import { SignJWT } from "jose"
 import type { Page } from "playwright-core"
-import { afterAll, beforeAll, expect, vi } from "vitest"
+import { afterAll, beforeAll, expect } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Store } from "@weft/domain"
 import { hangMillis } from "@weft/domain/test/timeouts"
+import { until } from "@weft/domain/test/until"
 import { customers } from "../../apps/billing/src/data.ts"
 import { Customer, type Invoice } from "../../apps/billing/src/model.ts"
 import { type Proxy, proxy } from "../../packages/server/test/support/connection.ts"
@@ -43,6 +44,7 @@ export interface Portal {
   readonly open: OpenTab
   /** Runs an Effect on the store of the services. */
   readonly run: <A, E>(effect: Effect.Effect<A, E, Store>) => Promise<A>
+  readonly storeUrl: () => string
   /** Starts a service on a free port, until the file's tests end. `undefined` removes a variable. */
   readonly serve: (env?: NodeJS.ProcessEnv) => Promise<Service>
   /** The address of a proxy, which `leadTo` points at a service. */
@@ -66,7 +68,7 @@ const spawnService = (home: string, variables: NodeJS.ProcessEnv) => {
   }
   const started = async (): Promise<Service> => {
     const listening = /Listening on http:\/\/[\d.]+:(\d+)\D/
-    await vi.waitUntil(() => listening.test(log) || child.exitCode !== null, polling)
+    await Effect.runPromise(until(() => listening.test(log) || child.exitCode !== null))
     expect(log).toMatch(listening)
     const port = Number(listening.exec(log)![1])
     return { port, url: `http://127.0.0.1:${port}`, log: () => log, kill }
@@ -108,6 +110,7 @@ export const inPortal = (name: string, register: (portal: Portal) => void): void
       open,
       site,
       run: (effect) => store.runPromise(effect),
+      storeUrl: () => `file:${join(home, "billing.weft")}`,
       line: () => line,
       leadTo: (service) => void (port = service.port),
       serve: (env = {}) => {

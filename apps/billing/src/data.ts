@@ -36,7 +36,10 @@ export const lastInvoiceId = DCounter.make("lastInvoiceId")
 
 export const mails = DJobs.make("mails", { value: Mail })
 
-/** A job charges the invoice with this id, and returns its cents. */
+/** How often the card was declined for the invoice with this id. */
+export const declines = DMap.make("declines", { key: Schema.Int, value: Schema.Int })
+
+/** A job charges the invoice with this id, and returns the cents that it got. */
 export const charges = DJobs.make("charges", { value: Schema.Int, result: Schema.Int })
 /** A job waits for some charges, then tells the customer with this id. */
 export const receipts = DJobs.make("receipts", { value: Schema.Int })

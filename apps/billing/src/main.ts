@@ -6,11 +6,12 @@ import { Config, Effect, Layer } from "effect"
 import { HttpRouter } from "effect/http"
 import { Migrations, Sessions } from "@weft/domain"
 import { apiRoutes } from "./api.ts"
-import { charges, customers, invoices, mails, receipts } from "./data.ts"
+import { Cards } from "./cards.ts"
+import { charges, customers, declines, invoices, mails, receipts } from "./data.ts"
 import { loginRoutes } from "./login.ts"
 import { Mailer, sendMails } from "./mailer.ts"
 import { dashboardRoutes } from "./dashboard.ts"
-import { Cards, chargeInvoices, sendReceipts } from "./payments.ts"
+import { chargeInvoices, sendReceipts } from "./payments.ts"
 import { portalRoutes } from "./portal.ts"
 import { remind } from "./reminders.ts"
 import { staffOnly } from "./staff.ts"
@@ -28,12 +29,12 @@ const routes = Layer.mergeAll(Layer.provide(apiRoutes, staffOnly), loginRoutes, 
 const serve = Layer.launch(HttpRouter.serve(routes).pipe(Layer.provide(httpServer)))
 
 // If the code does not fit the stored data, the process ends here, before its first request.
-const checkedStore = Migrations.layerCheck([customers, invoices, mails, charges, receipts]).pipe(
+const checkedStore = Migrations.layerCheck([customers, invoices, declines, mails, charges, receipts]).pipe(
   Layer.provideMerge(storeLayer)
 )
 
 Effect.all([serve, sendMails, chargeInvoices, sendReceipts, remind], { concurrency: "unbounded" }).pipe(
-  Effect.provide([checkedStore, backend, Mailer.layerLog, Cards.layerLog]),
+  Effect.provide([checkedStore, backend, Mailer.layerLog, Cards.layer]),
   Effect.provideService(Sessions.Owner, `billing ${process.pid}`),
   NodeRuntime.runMain
 )

@@ -3,7 +3,7 @@ import { Effect, Layer, Option } from "effect"
 import { HttpRouter, HttpServerResponse } from "effect/http"
 import { Api, ServerFunction, ServerQuery } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
-import { customers, invoices } from "./data.ts"
+import { customers, declines, invoices } from "./data.ts"
 import { login } from "./login.ts"
 import { startFlow } from "./payments.ts"
 import { NotOpen, portalApi } from "./portalApi.ts"
@@ -13,8 +13,10 @@ const account = ServerQuery.make("account", {
   run: Effect.fnUntraced(function* () {
     const { customerId } = yield* login.identity
     const customer = Option.getOrUndefined(yield* customers.get(customerId))
-    const { sum } = yield* invoices.totals.cents.get([customerId, "open"])
-    return { name: customer?.name ?? "(removed)", owed: sum }
+    const open = yield* invoices.totals.cents.get([customerId, "open"])
+    // The card may still be declined.
+    const collecting = yield* invoices.totals.cents.get([customerId, "collecting"])
+    return { name: customer?.name ?? "(removed)", owed: open.sum + collecting.sum }
   })
 })
 
@@ -24,7 +26,14 @@ const myInvoices = ServerQuery.make("myInvoices", {
     const { customerId } = yield* login.identity
     const range = { from: customerId, through: customerId, reverse: true, limit: 10 }
     const page = yield* invoices.by.customer.page({ ...span, ...range })
-    return { ...page, entries: page.entries.map(([id, { cents, status }]) => ({ id, cents, status })) }
+    const declined = yield* declines.getMany(page.entries.map(([id]) => id))
+    const entries = page.entries.map(([id, { cents, status }], i) => ({
+      id,
+      cents,
+      status,
+      wasDeclined: Option.isSome(declined[i]!)
+    }))
+    return { ...page, entries }
   })
 })
 
@@ -34,8 +43,9 @@ const pay = ServerFunction.make("pay", {
     const { customerId } = yield* login.identity
     const invoice = Option.getOrUndefined(yield* invoices.get(id))
     // One error for all cases, so that it tells nothing about the invoices of others.
-    const isPayable = invoice?.customerId === customerId && invoice.status === "open" && invoice.cents === cents
-    yield* isPayable ? startFlow(customerId, [id]) : new NotOpen({ id })
+    if (invoice?.customerId !== customerId || invoice.cents !== cents) yield* new NotOpen({ id })
+    // Another tab may have been first. That is no error: the customer has what they asked for.
+    else if (invoice.status === "open") yield* startFlow(customerId, [id])
   })
 })
 

@@ -6,7 +6,12 @@ import { Invoice } from "./model.ts"
 
 export class NotOpen extends Schema.TaggedError<NotOpen>()("NotOpen", { id: Schema.Int }) {}
 
-const Row = Schema.Struct({ id: Schema.Int, cents: Schema.Int, status: Invoice.fields.status })
+const Row = Schema.Struct({
+  id: Schema.Int,
+  cents: Schema.Int,
+  status: Invoice.fields.status,
+  wasDeclined: Schema.optionalKey(Schema.Boolean)
+})
 
 export const portalApi = {
   account: Api.query("account", { payload: {}, success: Schema.Struct({ name: Schema.String, owed: Schema.Int }) }),

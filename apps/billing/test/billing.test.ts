@@ -7,11 +7,12 @@ import { TestClock } from "effect/testing"
 import { DMap, Migrations, Store, Tx } from "@weft/domain"
 import { Api, handlers } from "../src/api.ts"
 import { issueInvoice, signUp } from "../src/billing.ts"
+import { Cards, ChargeUnknown } from "../src/cards.ts"
 import { charges, customers, invoices, mails, paidCents, receipts } from "../src/data.ts"
 import { login } from "../src/login.ts"
 import { Mailer, sendMails } from "../src/mailer.ts"
 import { Customer, Invoice } from "../src/model.ts"
-import { CardDeclined, Cards, chargeInvoices, collect, sendReceipts } from "../src/payments.ts"
+import { chargeInvoices, collect, sendReceipts } from "../src/payments.ts"
 import { portal } from "../src/portal.ts"
 import { remind } from "../src/reminders.ts"
 import { seed } from "../src/seed.ts"
@@ -95,7 +96,7 @@ it.effect("the receipt waits for all charges, and each invoice is paid once", ()
     let maxCents = 500
     const cards = Cards.of({
       charge: ({ cents }) =>
-        cents > maxCents ? Effect.fail(new CardDeclined({ message: "Over the limit" })) : Effect.void
+        cents > maxCents ? Effect.fail(new ChargeUnknown({ message: "No answer" })) : Effect.succeed("charged")
     })
     yield* Effect.forkScoped(Effect.provideService(chargeInvoices, Cards, cards))
     yield* Effect.forkScoped(sendReceipts)
@@ -120,7 +121,13 @@ it.effect("an invoice is charged and booked once, although somebody retries its 
     yield* collect(1)
     yield* invoices.modify(2, (invoice) => ({ ...invoice, status: "paid" }))
     const charged: Array<number> = []
-    const cards = Cards.of({ charge: ({ cents }) => Effect.sync(() => void charged.push(cents)) })
+    const cards = Cards.of({
+      charge: ({ cents }) =>
+        Effect.as(
+          Effect.sync(() => charged.push(cents)),
+          "charged"
+        )
+    })
     yield* Effect.forkScoped(Effect.provideService(chargeInvoices, Cards, cards))
     const allCompleted = until(charges.counts, ({ completed }) => completed === 2)
     yield* allCompleted
@@ -155,9 +162,12 @@ it.effect("a customer sees and pays only its own invoices", () =>
     ])
       assert.strictEqual((yield* Effect.flip(as(1)(portal.pay(wrong))))._tag, "NotOpen")
     yield* as(1)(portal.pay({ id: 1, cents: 100 }))
-    assert.strictEqual((yield* Effect.flip(as(1)(portal.pay({ id: 1, cents: 100 }))))._tag, "NotOpen")
-    assert.deepStrictEqual(yield* as(1)(portal.account({})), { name: "Ada", owed: 100 })
-    assert.deepStrictEqual((yield* as(2)(portal.myInvoices({}))).entries, [{ id: 2, cents: 100, status: "open" }])
+    yield* as(1)(portal.pay({ id: 1, cents: 100 }))
+    assert.strictEqual((yield* charges.counts).waiting, 1)
+    assert.deepStrictEqual(yield* as(1)(portal.account({})), { name: "Ada", owed: 200 })
+    assert.deepStrictEqual((yield* as(2)(portal.myInvoices({}))).entries, [
+      { id: 2, cents: 100, status: "open", wasDeclined: false }
+    ])
     assert.strictEqual((yield* Effect.flip(portal.account({}))).reason._tag, "Unauthenticated")
   }).pipe(Effect.provide(Store.layerMemory))
 )

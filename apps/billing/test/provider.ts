@@ -5,8 +5,15 @@ import type { AddressInfo } from "node:net"
 import { json } from "node:stream/consumers"
 import { Effect } from "effect"
 
-/** What the provider does with one request. One that it `drops` or that `fails` has no effect. */
-export type Behaviour = "accepts" | "declines" | "fails" | "drops" | "accepts in silence" | "answers twice"
+/** What the provider does with one request. With `fails`, `redirects` and `drops`, it has no effect. */
+export type Behaviour =
+  | "accepts"
+  | "declines"
+  | "fails"
+  | "redirects"
+  | "drops"
+  | "accepts in silence"
+  | "answers twice"
 
 export interface Request {
   readonly path: string
@@ -43,6 +50,7 @@ export class Provider {
   }
 
   async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
+    if (request.method === "GET") return void response.end("Please log in")
     const body = await json(request).catch(() => undefined)
     if (body === undefined) return void response.writeHead(400).end()
     // Without a key, each request is a new one.
@@ -51,6 +59,7 @@ export class Provider {
     const behaviour = this.plan.shift() ?? "accepts"
     if (behaviour === "drops") return
     if (behaviour === "fails") return void response.writeHead(500).end()
+    if (behaviour === "redirects") return void response.writeHead(302, { location: "/login" }).end()
     if (!this.#statuses.has(key)) {
       this.#statuses.set(key, behaviour === "declines" ? this.#declineStatus : 200)
       if (behaviour !== "declines") this.accepted.push(body)

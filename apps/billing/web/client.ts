@@ -4,9 +4,11 @@ import { portalApi } from "../src/portalApi.ts"
 
 export const client = Atoms.make(portalApi, "/portal")
 
+export const logout = client.logout("/logout")
+
 export const pay = client.mutation("pay", {
-  optimistic: ({ cents, id }) => ({
-    account: (account) => ({ ...account, owed: account.owed - cents }),
-    myInvoices: (rows) => rows.map((row) => (row.id === id ? { ...row, status: "collecting" } : row))
+  optimistic: ({ id }) => ({
+    myInvoices: (rows) =>
+      rows.map((row) => (row.id === id && row.status === "open" ? { ...row, status: "collecting" } : row))
   })
 })

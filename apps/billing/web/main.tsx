@@ -1,58 +1,68 @@
-/** The customers' page. */
-import { useAtom, useAtomValue } from "@effect/atom-react"
-import * as AsyncResult from "effect/reactivity/AsyncResult"
-import { StrictMode } from "react"
+/** The customers' page: the login, the logout, and the state of the connection. */
+import { useAtomRefresh, useAtomSet, useAtomValue } from "@effect/atom-react"
+import { StrictMode, useEffect, useState } from "react"
 import { createRoot } from "react-dom/client"
-import { dollars } from "../src/model.ts"
-import { client, pay } from "./client.ts"
+import { client, logout, pay } from "./client.ts"
+import { Button, Confirm } from "./Confirm.tsx"
+import { Account, Invoices } from "./Invoices.tsx"
 
-const Account = () =>
-  AsyncResult.match(useAtomValue(client.query("account", {})), {
-    onInitial: () => <h1>Loading…</h1>,
-    onFailure: () => <p role="alert">We can't show your account.</p>,
-    onSuccess: ({ value, waiting }) => <h1 aria-busy={waiting}>{`${value.name}, you owe ${dollars(value.owed)}`}</h1>
-  })
+const notices = {
+  connected: "",
+  connecting: "Connecting…",
+  reconnecting: "No connection. Reconnecting…",
+  unavailable: "Our service is not responding. We keep trying…",
+  outdated: "This page has a new version. Please reload it."
+}
 
-const Invoices = () => {
-  const [list, loadMore] = useAtom(client.pages("myInvoices", {}))
-  const [payment, startPayment] = useAtom(pay)
-  if (AsyncResult.isFailure(list)) return <p role="alert">We can't show your invoices.</p>
-  const { entries, hasMore } = AsyncResult.getOrElse(list, () => ({ entries: [], hasMore: false }))
+const LogOut = () => {
+  const [pending, logOut] = [useAtomValue(pay.pending), useAtomSet(logout)]
+  const [isAsking, setAsking] = useState(false)
+  const fates = pending.map(({ isSent, payload: { id } }) =>
+    isSent ? `Your payment of invoice ${id} may not have reached us. ` : `Invoice ${id} will not be paid. `
+  )
   return (
     <>
-      {AsyncResult.isFailure(payment) && <p role="alert">We could not confirm your payment.</p>}
-      <table aria-busy={list.waiting}>
-        <tbody>
-          {entries.map(({ cents, id, status }) => (
-            <tr key={id}>
-              <th>Invoice {id}</th>
-              <td>{dollars(cents)}</td>
-              <td>{status === "open" ? <button onClick={() => startPayment({ id, cents })}>Pay</button> : status}</td>
-            </tr>
-          ))}
-        </tbody>
-      </table>
-      {hasMore && (
-        <button disabled={list.waiting} onClick={() => loadMore()}>
-          Load more
-        </button>
+      <Button onPress={() => (pending.length > 0 ? setAsking(true) : logOut())}>Log out</Button>
+      {isAsking && (
+        <Confirm action="Log out now" onConfirm={logOut} onClose={() => setAsking(false)}>
+          {fates}Log out?
+        </Confirm>
       )}
     </>
   )
 }
 
+/** If the session ends, pending payments would wait for the next login, perhaps for days. This drops them. */
+const DroppedPayments = () => {
+  const [pending, reconnect] = [useAtomValue(pay.pending), useAtomRefresh(client.runtime)]
+  const isDenied = useAtomValue(client.connection) === "denied"
+  const [ids, setIds] = useState("")
+  useEffect(() => {
+    if (!isDenied || pending.length === 0) return
+    setIds(pending.map(({ payload }) => payload.id).join(", "))
+    reconnect()
+  }, [isDenied, pending, reconnect])
+  return (
+    ids && <p role="alert">Your session ended while you were paying invoice {ids}. Check whether it is still open.</p>
+  )
+}
+
 const App = () => {
-  const connection = useAtomValue(client.connection)
+  const [connection, loggingOut] = [useAtomValue(client.connection), useAtomValue(logout)]
+  if (loggingOut === "sending") return <output>Logging out…</output>
+  if (loggingOut === "retrying")
+    return <p role="alert">You are not logged out yet, because we can't reach our service. Keep this page open.</p>
   return connection === "denied" ? (
     <form method="post" action="/login">
-      <input name="email" type="email" aria-label="Email" placeholder="Email" required />
+      <input name="email" inputMode="email" autoComplete="email" aria-label="Email" placeholder="Email" required />
       <button>Send me a link</button>
     </form>
   ) : (
     <>
-      <form method="post" action="/logout">
-        <button>Log out</button> <output>{connection === "reconnecting" && "Reconnecting…"}</output>
-      </form>
+      <header>
+        <LogOut />
+        <output>{notices[connection]}</output>
+      </header>
       <Account />
       <Invoices />
     </>
@@ -61,6 +71,7 @@ const App = () => {
 
 createRoot(document.querySelector("main")!).render(
   <StrictMode>
+    <DroppedPayments />
     <App />
   </StrictMode>
 )
