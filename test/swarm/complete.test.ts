@@ -16,7 +16,7 @@ const aboutRunningJobs = {
   Run: ["postpone", "progress", "checkpoint", "saveCheckpoint", "check"]
 }
 
-it("the model has a row for each data operation (docs/internals/TESTS.md says how to add one)", () => {
+it("the model has a row for each data operation (docs/internals/SWARM.md says how to add one)", () => {
   const operations = [...collections, ...work].flatMap(operationsOf).map(({ name }) => name)
   const exempt = Object.entries(aboutRunningJobs).flatMap(([owner, members]) =>
     members.map((member) => `${owner}.${member}`)

@@ -8,7 +8,7 @@
  * ```
  *
  * Every node accepts commits and serves reads. Commits and reads of one iteration of the event loop share a round trip
- * from the leader to a majority. docs/internals/RAFT.md has the details.
+ * from the leader to a majority. docs/internals/STATE-MACHINES.md has the details.
  *
  * The store is a replicated state machine on Raft (Ongaro, Ousterhout 2014, "In Search of an Understandable Consensus
  * Algorithm").

@@ -241,7 +241,7 @@ export interface CommitRequest {
   readonly seal?: true | undefined
   /**
    * `"relaxed"`: the commit may be acknowledged before it is on disk. This is a hint. A store may follow it only if all
-   * its users would end together with the data that is lost (docs/internals/CONTRACT.md, "Relaxed commits").
+   * its users would end together with the data that is lost (docs/internals/CAPABILITIES.md, "Relaxed commits").
    */
   readonly durability?: Durability | undefined
   /**

@@ -4,7 +4,7 @@
  *
  * Two things must hold. The new Schema accepts every old value, as the same member of each union. And `SchemaBinary`
  * lays the value out alike under both (`ShapeLayout.ts`). If it does not, it may drop an optional field or misread a
- * number without an error. `docs/internals/COLLECTIONS.md` has the rules as a table, and `shapes.simulation.test.ts`
+ * number without an error. `docs/internals/EVOLUTION.md` has the rules as a table, and `shapes.simulation.test.ts`
  * checks them against the codec.
  */
 import {

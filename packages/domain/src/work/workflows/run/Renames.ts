@@ -5,16 +5,21 @@
  * Work is *unclaimed* if an earlier run has begun it, and this run has not asked for it. Unchanged code claims all
  * work before it comes to anything new. So new work beside unclaimed work may be the same under another name. It may
  * also follow a removal, an insertion or a reordering, which a replay can't tell from a rename. The code then says so
- * with a *marker*: `patched`, `added` or `removed`.
+ * with a *marker*: `patched`, `added` or `removed`. The last two store nothing.
  *
  * Even unchanged code does not claim:
- * - The work inside a finished step or race, and that of other compensations.
+ * - The work inside a finished step or race, and that of other compensations. An entry `awaited` records where nested
+ *   work has begun. In a journal without it, the history does.
  * - The work of a branch that a step has interrupted, such as the loser of a race. The step may restart, and end that
  *   branch earlier.
- * - The work that followed an outcome which a resume has reset, because the function may now take another path.
- * - The cleanup after a failure that does not recur, such as a bug that was rolled back.
+ * - The work that followed an outcome which a resume has reset, because the function may now take another path. That
+ *   holds once the run has come to that outcome, and also for the failures that `--step none` keeps.
+ * - The step of a taken patch, once the run has come to what follows the patch.
+ * - The cleanup after a failure that does not recur, such as a bug that was rolled back. So work in `ensuring` or
+ *   `onError` after a failure counts only in such a finalizer.
  * - The work inside a step that restarts, and takes another path. The code of a step need not be deterministic, so this
- *   looks like a rename, unless something shows that it is none (`isOffPath`).
+ *   looks like a rename, unless this process's code has asked for it there (`NestedWork.ts`), or the step is past its
+ *   place. Once that holds for all coroutines of the step, `isOffPath` in its entry `awaited` records it.
  */
 import * as Exit from "effect/Exit"
 import { isCleaningUp } from "../../../stm/interop/compensations.ts"

@@ -1,7 +1,8 @@
 /**
  * Keeps a changed default from changing what a replay reads. The first run that reads a stored value with a default
- * puts that field into the journal, and each later run adds it to the value's JSON before it decodes. The value's own
- * entry never changes, so code without the field reads what it did before.
+ * puts that field into a journal entry of the kind `sent`, before it starts more work. Each later run adds it to the
+ * value's JSON before it decodes. The value's own entry never changes, so code without the field reads what it did
+ * before.
  *
  * Some defaults can't be added to JSON: the Schema leaves them out, or has them inside a string, or they are too many.
  * The journal then has their hashes, and a run with other defaults stalls.
