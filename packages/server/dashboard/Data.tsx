@@ -55,7 +55,7 @@ const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
       {
         title: "size or value",
         class: "number",
-        cell: ({ sections: [first] }) => first && sizeOf(first)
+        cell: ({ sections: [first, second] }) => first && (second ? `${sizeOf(first)} ${first.name}` : sizeOf(first))
       }
     ]}
     keyOf={({ name }) => name}

@@ -9,6 +9,7 @@ import { useValues, Values } from "./secrets.tsx"
 
 const mark: Column<Row> = {
   title: "handlers",
+  class: "stored",
   cell: ({ failsIn }) => failsIn && <Badge tone="bad">fails in {failsIn.join(", ")}</Badge>
 }
 

@@ -69,6 +69,8 @@ export const subscriptions: Suite = (start) => {
     await card.getByRole("alert").getByText(error).waitFor()
     await card.getByRole("row", { name: new RegExp(`^${id} fails in billing .* order 2$`) }).waitFor()
     await tab.getByRole("row", { name: /^\d+\.\d+ .* order 300$/ }).waitFor()
+    await tab.setViewportSize({ width: 390, height: 800 })
+    expect((await card.boundingBox())!.y, "on a phone").toBeLessThan(800)
     expect(JSON.parse((await weft(show!)).printed)).toMatchObject({
       id,
       value: { order: "order 2" },

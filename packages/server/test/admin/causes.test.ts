@@ -5,9 +5,12 @@ import { DJobs, DQueue, DTopic } from "@weft/domain"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { failuresOf } from "../../src/admin/problems/causes.ts"
+import { deadJobProblems } from "../../src/admin/problems/deadJobs.ts"
 import { headline, problemLine } from "../../src/protocol/operators/problemLine.ts"
-import { type Any, mails, problems, runThenWait, simulate } from "./problemsWorld.ts"
+import { type Any, inProcess, mails, problems, runThenWait, simulate } from "./problemsWorld.ts"
 import { executions, step } from "./workStates.ts"
+import { InspectTopics } from "@weft/domain/internal"
+import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import { until } from "@weft/domain/test/until"
 
 const value = Schema.String
@@ -56,7 +59,7 @@ it("a line names three errors, and says if it has not read all", () => {
   expect(describe("9 dead", 9, "Here")).toEqual({
     cause: "b",
     message: "9 dead, 2 of the 6 that were read with this error",
-    detail: "Here. 1 with: a. 1 with: c. 2 with other errors"
+    detail: "Here. Also 1 with: a; 1 with: c; 2 with other errors"
   })
   expect(failuresOf(["a", "a"], (each) => each).describe("2 dead", 2)).toEqual({ cause: "a", message: "2 dead" })
 })
@@ -85,4 +88,29 @@ it("the dead jobs of many names share a line", () =>
       )
       expect((yield* headlines).slice(19)).toEqual([expect.stringMatching(/: 1 dead job$/), "named: 3 more dead jobs"])
     })
+  ))
+
+it("a check that has not read all dead work says so", () =>
+  simulate(
+    inProcess(
+      Effect.gen(function* () {
+        const firstTwo = (queue: typeof jobs | typeof mails) =>
+          Effect.map(
+            Effect.flatMap(queue.counts, (counts) => deadJobProblems({ name: queue.name, counts }, 2)),
+            (all) => all.map(({ message }) => message)
+          )
+        yield* eachFails(() => jobs.add("no", { maxAttempts: 1 }), jobs.process(Effect.fail))
+        expect(yield* firstTwo(jobs)).toEqual(["5 dead jobs, 2 of the 2 that were read with this error"])
+        yield* eachFails(() => mails.add({ _tag: "Digest" }, { maxAttempts: 1 }), mails.process(Effect.fail))
+        expect(yield* firstTwo(mails)).toEqual(["at least 2 dead jobs", "3 more dead jobs"])
+
+        yield* Effect.all([topic.subscribe("a"), topic.subscribe("b"), topic.publishAll(errors)])
+        yield* Effect.replicateEffect(Effect.andThen(giveUp(topic, "a"), giveUp(topic, "b")), 3)
+        const letters = yield* InspectTopics.deadBySubscription("topic", 9, 2)
+        expect(Array.fromIterable(letters).map(([name, { found, hasMore }]) => [name, found.length, hasMore])).toEqual([
+          ["a", 2, true],
+          ["b", 3, false]
+        ])
+      })
+    )
   ))

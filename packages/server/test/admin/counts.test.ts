@@ -140,7 +140,9 @@ it("failures that only the reports still have lead to no list", () =>
       ])
       yield* runThenWait(Effect.replicateEffect(fail, 3))
       const found = yield* problems
-      expect(found).toMatchObject([{ level: "warning", detail: expect.stringContaining("No job is known to fail") }])
+      expect(found).toMatchObject([
+        { level: "warning", detail: expect.stringContaining("No unfinished job is known to fail") }
+      ])
       expect(found[0]!.list).toBeUndefined()
     })
   ))

@@ -4,6 +4,7 @@ import { describe, expect, it } from "vitest"
 import { DQueue, type DTopic } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { InspectTopics, skipMessage } from "@weft/domain/internal"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { giveUp } from "@weft/domain/test/collections/deadMessageLaws"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -83,6 +84,45 @@ it("`process` counts no delivery", () =>
         expect(seen).toEqual([1])
       })
     )
+  ))
+
+it("a message that a worker has failed on three times needs no reports, and no stored error", () =>
+  simulate(
+    Effect.gen(function* () {
+      const failWithoutError = Effect.gen(function* () {
+        // As a worker of an earlier release does. The cast is right, because servers use this method of a topic.
+        const { next, record } = (news as any).subscription("mail")
+        const { message }: any = yield* next
+        for (const n of [1, 2, 3])
+          yield* record(message.position, { _tag: "Failed", deliveries: n, failures: n, backoffMillis: 0 })
+      })
+      yield* runThenWait(Effect.all([news.subscribe("mail"), news.publish(1), failWithoutError]))
+      expect((yield* problems).map(problemLine)).toEqual([
+        expect.stringMatching(/message (\S+) keeps failing, 3 times .* skip news mail \1`/)
+      ])
+    })
+  ))
+
+it("a subscription that is behind has the error of its next message", () =>
+  simulate(
+    Effect.gen(function* () {
+      yield* runThenWait(Effect.all([news.subscribe("mail"), news.publish(1), fail]), "2 minutes")
+      expect(yield* problems).toMatchObject([{ kind: "overdue", cause: "no", item: expect.any(String) }])
+    })
+  ))
+
+it("an error that is too large for the store does not stop the count", () =>
+  simulate(
+    inProcess(
+      Effect.gen(function* () {
+        const { worker } = yield* Effect.tap(news.subscribe("mail"), news.publish(1))
+        yield* Effect.timeoutOption(
+          worker(() => Effect.fail("€".repeat(1_000))),
+          "500 millis"
+        )
+        expect((yield* InspectTopics.lags(news, 1, 1))[0]!.failure).toEqual({ times: 3, error: undefined })
+      })
+    ).pipe(Effect.provideService(Backend, MemoryBackend.make({ limits: { valueBytes: 2_000 } })))
   ))
 
 it("dead letters explain the reported failures, and the message after them is innocent", () =>

@@ -165,16 +165,17 @@ export const countDeadLetters = (name: string, limit: number): Effect.Effect<Cou
   countCells(keysWithin(lettersOf(name, "dead")), limit)
 
 /**
- * Returns the dead letters of each subscription that has any, for `weft problems`. It decodes no value. After `maxDead`
+ * Returns the dead letters of each subscription that has any, for `weft problems`. It decodes no value. After `maxRead`
  * letters, it reads only the first few of each further subscription.
  */
 export const deadBySubscription = Effect.fnUntraced(function* (
   name: string,
-  maxSubscriptions: number
+  maxSubscriptions: number,
+  maxRead: number = maxDead
 ): Effect.fn.Return<ReadonlyMap<string, Scanned<Found>>, StoreError, Store> {
   const prefix = lettersOf(name, "dead")
   const all = new Map<string, Scanned<Found>>()
-  for (let [start, limit] = [prefix, maxDead]; all.size < maxSubscriptions; limit = maxItems) {
+  for (let [start, limit] = [prefix, maxRead]; all.size < maxSubscriptions; limit = maxItems) {
     const { found, hasMore } = yield* scan({ start, end: prefixEnd(prefix), limit }, (item) => ({
       ...summarizeItem(item),
       subscription: String(decodePart(item.key, prefix.length).part)

@@ -27,11 +27,11 @@ export const failuresOf = <A>(all: ReadonlyArray<A>, failureOf: (each: A) => str
     if (first === undefined || first[1].length >= total) return { message, cause, detail }
     const named = others.slice(0, maxCauses - 1)
     const rest = named.reduce((left, [, { length }]) => left - length, all.length - first[1].length)
-    const sentences = [
-      detail ?? [],
-      named.map(([other, { length }]) => `${number(length)} with: ${other}`),
-      rest > 0 ? `${number(rest)} with other errors` : []
+    const also = [
+      ...named.map(([other, { length }]) => `${number(length)} with: ${other}`),
+      ...(rest > 0 ? [`${number(rest)} with other errors`] : [])
     ]
+    const sentences = [detail ?? [], also.length > 0 ? `Also ${also.join("; ")}` : []]
     const among = all.length < total ? `the ${number(all.length)} that were read` : "them"
     return {
       message: `${message}, ${number(first[1].length)} of ${among} with this error`,

@@ -21,9 +21,12 @@ export const whyJobsFailed = (
   )
 }
 
-export const deadJobProblems = Effect.fnUntraced(function* ({ counts, name: collection }: Queue) {
+export const deadJobProblems = Effect.fnUntraced(function* (
+  { counts, name: collection }: Pick<Queue, "counts" | "name">,
+  maxRead?: number
+) {
   if (counts.dead === 0) return []
-  const { found, hasMore } = yield* InspectJobs.ended(collection, "dead")
+  const { found, hasMore } = yield* InspectJobs.ended(collection, "dead", maxRead)
   const common = { subject: "job", collection, kind: "failing", level: "error", list: "dead" } as const
   const byName = Map.groupBy(found, ({ metadata }) => metadata.name)
   if (byName.size === 1 && byName.has(undefined)) {

@@ -70,7 +70,7 @@ const checkReports = ({ nowMillis, past, queue, sample }: JobFacts, name: string
   const failed = jobsNamed([sample.failing, sample.next ?? [], sample.active].flat(), name).find(
     ({ metadata }) => metadata.failure
   )
-  if (failed === undefined) return withoutCulprit(reported, "job")
+  if (failed === undefined) return withoutCulprit(reported, "unfinished job")
   return { ...reported, cause: causeOf(failed.metadata.failure).cause, level: "warning", list: listOf(failed) }
 }
 

@@ -10,7 +10,7 @@ import { InspectTopics, skipMessage } from "@weft/domain/internal"
 import { dateOf } from "../../admin/columns.ts"
 import { stuckAt, subscriptionsOf } from "../../admin/topics.ts"
 import { fromText, name, open, writable } from "../collections.ts"
-import { inStore, refuse, target } from "../common.ts"
+import { inStore, NothingThere, target } from "../common.ts"
 import { limit, printPage, reveal, withDefault } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
 import { printLine, printRows, printValue } from "../output.ts"
@@ -86,9 +86,9 @@ const show = Command.make(
     const topic = yield* open(name, "DTopic")
     const found = yield* InspectTopics.message(topic.handle, message)
     if (found === undefined)
-      return yield* refuse(
-        `Topic ${JSON.stringify(name)} has no message ${message}. It may have expired, or was trimmed.`
-      )
+      return yield* new NothingThere({
+        message: `Topic ${JSON.stringify(name)} has no message ${message}. It may have expired, or was trimmed.`
+      })
     const { id, publishedMillis } = found
     const stuck = (yield* stuckAt(topic)).get(id) ?? []
     yield* printValue(json, {
