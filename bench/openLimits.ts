@@ -9,6 +9,9 @@
  *
  * Each workload runs in a process of its own. Its store is in memory, behind the read cache of a store on a network,
  * but without delay. So the time is CPU time, of both the process and its store.
+ *
+ * Prints the round trips, commits, written bytes and CPU time of a start, with 100,000 open keys and with 10,000
+ * executions behind one key.
  */
 import { execFileSync } from "node:child_process"
 import { parseArgs } from "node:util"

@@ -8,6 +8,9 @@
  *
  * The server is a process with a file store. Its bottleneck is slowed down to `--capacity` calls a second, because the
  * clients must be able to offer ten times as many on the same machine. They send at a fixed rate, whatever the responses.
+ *
+ * The calls are raw and typed. The checks cover the p99 of accepted calls, the type of the refusals, sessions, fairness
+ * and the server's memory. `--bottleneck` is `writes`, `reads` or `cpu`. `--factor` changes the load.
  */
 import { mkdtempSync, rmSync } from "node:fs"
 import { tmpdir } from "node:os"

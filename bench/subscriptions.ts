@@ -5,6 +5,8 @@
  * ```sh
  * node bench/subscriptions.ts ../weft-main --reps 5
  * ```
+ *
+ * The worker has no `retry`. It runs in memory, on a simulated remote store, and in a typed client.
  */
 import { execFileSync } from "node:child_process"
 import { join, resolve } from "node:path"

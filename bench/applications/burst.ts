@@ -1,6 +1,9 @@
 /**
  * A flash sale: 600 customers pay into one account at once, and 100 more each second. Requests arrive by the clock, whether
  * or not earlier ones have ended. So a congested system falls further behind, and the p99 shows that.
+ *
+ * Three processes are 1 ms from PostgreSQL. `lateP99Millis` is the p99 of the last second. Checks that each payment is
+ * in the balance once.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"

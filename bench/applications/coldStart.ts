@@ -1,6 +1,8 @@
 /**
  * A serverless function: a new process adds one job to a queue on Redis. The figure is the time from its start to the
  * commit. Weft's packages are the built ones, and Node keeps no compiled code. A bundle is minified by esbuild.
+ *
+ * Checks that no job is lost.
  */
 import { strict as assert } from "node:assert"
 import { execFileSync } from "node:child_process"

@@ -1,4 +1,10 @@
-/** Four processes, 5 ms away from their store, share a mutex or a semaphore. The peer is a list in Redis, with `BLMOVE`. */
+/**
+ * Four processes, 5 ms away from their store, share a mutex or a semaphore. The peer is a list in Redis, with `BLMOVE`.
+ *
+ * The store is Redis or PostgreSQL. A semaphore has 20 busy permits, or 100 mostly free ones. `idleTrips` counts the
+ * round trips between two holders, and `waitTrips` those for a free permit. Checks that there are never too many
+ * holders.
+ */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"
 import { type Measure, median, type Subject, type Workload } from "../lib.ts"

@@ -1,6 +1,10 @@
 /**
  * One process has 100 tenants, each with a job queue and a worker, and nothing to do. The figure is the CPU time that
  * the process and its server use in a second. No worker has had a job yet.
+ *
+ * The store is PostgreSQL or Redis. The peers have a queue for each tenant: BullMQ, and pg-boss with `useListenNotify`,
+ * which saves most of its polls. All subjects run at once, because they mostly wait, for 30 times `--seconds`. At the
+ * end, each tenant's worker must run a job.
  */
 import { join } from "node:path"
 import { setTimeout as sleep } from "node:timers/promises"

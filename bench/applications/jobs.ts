@@ -1,6 +1,11 @@
 /**
  * `DJobs` beside BullMQ. One process adds jobs, and each worker process has 16 handlers that do nothing, unless a
  * workload says otherwise. Every job must run exactly once. Redis syncs its file once a second, as is usual for BullMQ.
+ *
+ * - A backlog has 22,500 jobs for each of 1 or 4 workers, for a worker with 1 handler, or for a typed client with 64.
+ *   It is measured after each worker has run 15,000 jobs, or 10,000 with 2 servers.
+ * - Other workloads are the first 20,000 jobs of 4 new workers, batches of 100 beside plain jobs, and adding jobs.
+ * - The light load is the time from `add` to the start, with 8 workers that are mostly idle, for 5 times `--seconds`.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"

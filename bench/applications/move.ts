@@ -1,4 +1,9 @@
-/** Moves a file to PostgreSQL beside 500 commits a second. The peer is a backup and a restore beside the same writer. */
+/**
+ * Moves a file to PostgreSQL beside 500 commits a second. The peer is a backup and a restore beside the same writer.
+ *
+ * Measures the time, the peak memory and the pause of writes, for a million entries. Checks that the new location has
+ * each entry, and each commit once.
+ */
 import { join } from "node:path"
 import type { Measure, Subject, Workload } from "../lib.ts"
 import { type Child, withChildren } from "../support/children.ts"

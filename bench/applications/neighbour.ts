@@ -1,6 +1,12 @@
 /**
  * The 64 callers of one client transfer money by a function of a server, which is 1 ms from PostgreSQL. Meanwhile another
  * process writes unrelated data into the same database. Its commits must not make the calls wait for each other.
+ *
+ * There are 100,000 accounts. The other process writes 100 entries a second, and `unrelatedWritesPerSecond` is its
+ * actual rate. The peer has one prepared `UPDATE` and 32 connections, beside the same writer in SQL. Clients reach
+ * their server directly, so `roundTrips` counts those to the database. Both subjects warm up for 6,000 transactions.
+ *
+ * Checks the balances as `transfers.ts` does, and that a call needs at most 0.25 batches.
  */
 import { join } from "node:path"
 import { freePort } from "../../packages/backends/test/services/kit.ts"

@@ -1,4 +1,16 @@
-/** TPC-C's new-order and payment by 16 or 64 terminals without think time. Every commit is synced. */
+/**
+ * TPC-C's new-order and payment by 16 or 64 terminals without think time. Every commit is synced.
+ *
+ * The stores are a file, and Redis, PostgreSQL and a served store 1 ms away. The terminals are in 1 or 4 processes,
+ * which run the transactions or call them as functions of a server. The peers are SQLite by hand, and PostgreSQL by
+ * hand, in `READ COMMITTED` with row locks and in `SERIALIZABLE`. Weft stores customers and stock as classes with a
+ * default.
+ *
+ * Four processes are measured twice. Cold ones have just started. Warm ones have the data in their caches, and have run
+ * 6,000 transactions. One warm workload has 64 terminals.
+ *
+ * Checks that money, orders and lines add up in all tables, and match what was acknowledged.
+ */
 import { join } from "node:path"
 import type { Subject, Workload } from "../lib.ts"
 import { type Load, rateOfApplication } from "../support/application.ts"

@@ -1,6 +1,10 @@
 /**
  * A web service with little load: 4 processes each have one request in flight, and pause for about 4 ms between two.
  * So no request shares a batch with another. The figure is the median latency. Redis syncs its file once a second.
+ *
+ * The requests are a session, a counter, a job, a rate limit, and a write under a lock. The peers are ioredis with two
+ * scripts, and BullMQ. Each process has made 12,000 requests before, and `earlyP50Millis` is the median after 2,000.
+ * Checks that all sums match what was acknowledged.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"

@@ -1,6 +1,9 @@
 /**
  * Retwis, a clone of Twitter. 16 callers read the newest 20 posts of a timeline (80 %), post to all followers (15 %),
  * and follow a user (5 %). Every commit is synced.
+ *
+ * There are 2,000 users, whose timelines are keys or an index, on Redis and on a file. Checks that each page is in
+ * order, and that each reader has each post.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"

@@ -1,6 +1,12 @@
 /**
  * Orders and jobs in simulated time, with 1 to 16 processes. The server is 1 ms away and needs no time. So only
  * round trips, conflicts and waits count, and the figures don't depend on the machine.
+ *
+ * Orders connect directly or through a pooler, and are checked as in `orders.ts`. Several cold processes must reach 1.4
+ * times the rate of one, or 1.25 times behind a pooler. Warm and tuned ones must reach fixed rates.
+ *
+ * Each worker has 4 handlers for jobs of 20 ms. Also measures the p99 of `add`. Each job must run exactly once, and in
+ * order.
  */
 import { strict as assert } from "node:assert"
 import * as Effect from "effect/Effect"

@@ -1,6 +1,9 @@
 /**
  * 16 callers in 4 processes transfer money between 10 hot accounts, or among so many that they hardly ever conflict.
  * The processes either run the transactions, or call a function of one server. Every commit is synced.
+ *
+ * The large bank has 100,000 accounts. The server's store is a file or PostgreSQL. Weft warms up for 6,000
+ * transactions, however long they take. Checks that each balance is the sum of its acknowledged transfers.
  */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"

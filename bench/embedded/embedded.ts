@@ -2,6 +2,14 @@
  * Single operations in memory, on a file, and by typed calls. A subject runs all its loads in the same processes, as
  * an application would. Loads have fixed sizes, because V8 optimizes after a number of calls, and optimized code
  * allocates less.
+ *
+ * - In memory: transfers, gets, sets, queues, tuples and a mutex. The peer is `Effect.tx`, with `TxQueue` for tuples.
+ * - On a file: transfers, gets and sets, also on hot keys from 4 processes with a sync of 2 ms. The peer is SQLite with
+ *   a hand-written group commit, and for transfers also with a transaction for each call.
+ * - Typed calls of a served file. The peer is plain `effect/rpc` on the same collections.
+ *
+ * Records are classes. `--seconds` is ignored. The warm-up has twice as many operations as the load, or 12,000 commits
+ * for a lone writer of a file. Attempts and allocated bytes have bounds, which a `--scale` below 1 may exceed.
  */
 import type { Measure, Workload } from "../lib.ts"
 import { withCounts } from "../support/callers.ts"

@@ -1,6 +1,10 @@
 /**
  * `weft load` with a heap of 256 MB: its rate, and how soon it refuses input past a limit. Each time is that of a whole
  * process, with its start.
+ *
+ * Loads a million rows of 200 bytes into a file and into PostgreSQL, beside `setMany` in pages of 1,000 and `COPY`. The
+ * refused input has ten times a limit. Checks that the map has as many entries as the file, and its last row, and that
+ * a refusal changes nothing.
  */
 import { strict as assert } from "node:assert"
 import { spawn } from "node:child_process"

@@ -1,4 +1,19 @@
-/** A store in PostgreSQL, beside what an application would use on the same server. The server syncs every commit. */
+/**
+ * A store in PostgreSQL, beside what an application would use on the same server. The server syncs every commit.
+ *
+ * - A get and a set by 1 fiber, 64 fibers and 4 processes.
+ * - Jobs that 64 callers add one by one.
+ * - A backlog of 90,000 jobs with 4 workers, and of 45,000 with 2. `applications/jobs.ts` has the warm-up.
+ * - A backlog of 30,000 jobs through 2 servers, each with a remote worker of 16 handlers. Only the database is 1 ms
+ *   away, for Weft and its peer alike, so `roundTrips` counts those to the database. A job may need at most 0.6.
+ * - A row and a job in one transaction, by `PostgresTx` and by the SQL function. For the latter, also the time from
+ *   `COMMIT` to the start in another process.
+ *
+ * The peers are serializable transactions by hand with `pg`, and graphile-worker with its defaults and with its
+ * batches. pg-boss has batches of 16, and for the 2 workers also of 128.
+ *
+ * Checks that no increment is lost, that each job runs exactly once, and that rows and jobs match.
+ */
 import { strict as assert } from "node:assert"
 import { join } from "node:path"
 import { postgresWorkloads as jobWorkloads } from "../applications/jobs.ts"
