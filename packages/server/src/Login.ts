@@ -1,6 +1,6 @@
 /**
- * Lets the end users of your application use a server, through your existing authentication. Pass the result of `make`
- * to the server as its option `login`.
+ * Lets the end users of your application use a server. `make` uses your existing authentication. `withSessions` keeps
+ * sessions in the store, and logs users in by email. Pass either result to the server as its option `login`.
  *
  * ```ts
  * const login = Login.make({
@@ -11,14 +11,25 @@
  * // in a function or a query: const { user } = yield* login.identity
  * ```
  */
+import type * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
+import type { HttpRouter } from "effect/http/HttpRouter"
+import type { HttpServer } from "effect/http/HttpServer"
+import { HttpServerRequest } from "effect/http/HttpServerRequest"
+import type { HttpServerResponse } from "effect/http/HttpServerResponse"
+import type * as Layer from "effect/Layer"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { checkOptions } from "@weft/domain/internal/client"
+import { wholeMillis } from "@weft/domain/internal/durations"
 import { Caller, endUserOf } from "./auth/Caller.ts"
 import { disconnect } from "./auth/disconnects.ts"
 import type { AnyLogin, Identity, Implementation, Request } from "./auth/identity.ts"
 import { allOf, type Permissions } from "./auth/needs.ts"
+import { unavailable } from "./auth/sessions/pages.ts"
+import { cannotLogIn, type Links, routesOf } from "./auth/sessions/routes.ts"
+import { SessionCookie } from "./auth/sessions/SessionCookie.ts"
+import { newToken, StoredSessions } from "./auth/sessions/StoredSessions.ts"
 import { isValidEndUser, isValidLoginName } from "./auth/userNames.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
@@ -30,6 +41,7 @@ export interface Options<I extends Identity, R> {
    * Tells this login's users apart from those of other logins on the same store. Give each source of users its own
    * name, and use the same one on all its servers. The user `ada` is `login/NAME:ada`, or `login:ada` without a name.
    * From 1 to 64 characters, without a colon. One `Store` refuses two unnamed logins with different `authenticate`.
+   * Anonymous callers are `login/NAME:` or `login:`. After a change of the name, open pages must reload.
    */
   readonly name?: string | undefined
   /**
@@ -128,5 +140,101 @@ export const make = <I extends Identity, R = never>(options: Options<I, R>): Log
       return Effect.provideService(Caller, endUserOf(login, identity))
     },
     disconnect: (user) => disconnect(login, user)
+  }
+}
+
+/** The options of `withSessions`. `F`: your own fields of an identity. `R`: the services that `identify` needs. */
+export interface SessionOptions<F, R> extends Pick<Options<never, never>, "permissions"> {
+  /** As in `Options`, but of ASCII letters, digits, `_` and `-`. It also names the cookie and the maps. */
+  readonly name: string
+  /**
+   * Returns the `roles` and your own fields of a user who has a session, or `undefined` to keep that user out. It runs
+   * for each connection, as `authenticate` does.
+   */
+  readonly identify: (user: string) => Effect.Effect<(F & Pick<Identity, "roles">) | undefined, unknown, R>
+  /** How long a session lasts after its login, up to 400 days. Default: 8 hours. Its cookie ends with the browser. */
+  readonly timeToLive?: Duration.Input | undefined
+  /** How long an unused link works. Default: 15 minutes. */
+  readonly linkTimeToLive?: Duration.Input | undefined
+  /** Returns the HTML document around the `body` of each page. Default: a plain one. The pages are in English. */
+  readonly layout?: ((page: { readonly title: string; readonly body: string }) => string) | undefined
+}
+
+/** A login that keeps its sessions in the store. */
+export interface WithSessions<in out I extends Identity, out R = never> extends Login<I, R | Store> {
+  /**
+   * Adds `POST /logout` to the router. With `links`, it also adds `GET /login`, `POST /login` for a form with the field
+   * `email`, and `POST /login/confirm`. They refuse forms from other origins. If a request fails or takes 10 seconds,
+   * they log why, and show a page that offers to try again.
+   *
+   * - Errors: `InvalidInput` at the start, if `origin` is invalid, or is missing on a Unix socket.
+   * - Cost: one commit for each link, login and logout.
+   */
+  readonly routes: <Services = never>(
+    links?: Links<Services>
+  ) => Layer.Layer<never, StoreError, HttpRouter | HttpServer | Store | NoInfer<Services>>
+  /**
+   * Starts a session for a user whom your own route has checked, for example by a password. It ends the browser's
+   * previous session. Return its response, which sets the cookie and redirects to `/`.
+   *
+   * - Errors: none. A failure, or a form from another origin, gets a page as in `routes`.
+   * - Cost: one commit.
+   */
+  readonly logIn: (user: string) => Effect.Effect<HttpServerResponse, never, HttpServerRequest | Store>
+}
+
+/** Sessions and links must expire, or they would fill the store. This is 400 days. */
+const maxMillis = 400 * 24 * 3_600_000
+
+/**
+ * Creates a login whose sessions are in the store, so all processes know them, also after a restart. It needs no
+ * secret. The maps `logins/NAME/sessions` and `logins/NAME/links` have only hashes of the tokens. Pure. Throws
+ * `RangeError` for an invalid `name` or duration.
+ *
+ * - Cost: one read and one run of `identify` for each connection.
+ */
+export const withSessions = <F extends object, R = never>(
+  options: SessionOptions<F, R>
+): WithSessions<F & Identity, R> => {
+  checkOptions("Login.withSessions", options, {
+    name: true,
+    identify: true,
+    permissions: true,
+    timeToLive: true,
+    linkTimeToLive: true,
+    layout: true
+  })
+  const { identify, layout, linkTimeToLive = "15 minutes", name, permissions, timeToLive = "8 hours" } = options
+  if (!/^[\w-]+$/.test(name ?? ""))
+    throw new RangeError(`A login with sessions needs a name of letters, digits, _ and -, not ${JSON.stringify(name)}`)
+  const millis = {
+    session: wholeMillis("timeToLive", timeToLive, 1, maxMillis),
+    link: wholeMillis("linkTimeToLive", linkTimeToLive, 1, maxMillis)
+  }
+  const cookie = new SessionCookie(name, layout)
+  const stored: StoredSessions = new StoredSessions(name, millis, (user) => login.disconnect(user))
+  const login = make({
+    name,
+    permissions,
+    authenticate: Effect.fnUntraced(function* ({ cookies }) {
+      const token = cookies[cookie.name]
+      const session = token === undefined ? undefined : yield* stored.find(token)
+      if (session === undefined) return undefined
+      const fields = yield* identify(session.user)
+      return fields && { ...fields, ...session }
+    })
+  })
+  return {
+    ...login,
+    routes: (links) => {
+      if (links !== undefined) checkOptions("login.routes", links, { origin: true, findUser: true, sendLink: true })
+      return routesOf(stored, cookie, links)
+    },
+    logIn: (user) =>
+      HttpServerRequest.use((request) => {
+        const token = newToken()
+        const started = stored.start(token, user, request.cookies[cookie.name])
+        return cookie.respond(request, unavailable(cannotLogIn), Effect.as(started, cookie.goHome(request, token)))
+      })
   }
 }

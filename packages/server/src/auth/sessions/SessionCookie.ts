@@ -1,0 +1,57 @@
+/** Starts and ends sessions over HTTP, by a cookie. Each request ends in a redirect or on a page, never in an error. */
+import * as Effect from "effect/Effect"
+import type { HttpServerRequest } from "effect/http/HttpServerRequest"
+import * as HttpServerResponse from "effect/http/HttpServerResponse"
+import * as pages from "./pages.ts"
+
+type Response = HttpServerResponse.HttpServerResponse
+
+/** How long a visitor waits for a store that hangs, in milliseconds. */
+const patienceMillis = 10_000
+
+export const home: Response = HttpServerResponse.redirect("/", { status: 303 })
+
+/**
+ * Whether a page of another origin has posted the form. It could log the visitor in as someone else, or out. Browsers
+ * send `Sec-Fetch-Site` only over HTTPS and to localhost. A client without either header is no browser.
+ */
+const isCrossOrigin = ({ headers, method }: HttpServerRequest): boolean => {
+  if (method === "GET" || method === "HEAD") return false
+  const { host, origin, "sec-fetch-site": site } = headers
+  if (site !== undefined) return site !== "same-origin"
+  return origin !== undefined && URL.parse(origin)?.host !== host
+}
+
+export class SessionCookie {
+  readonly name: string
+  private readonly layout: pages.Layout | undefined
+
+  constructor(loginName: string, layout: pages.Layout | undefined) {
+    this.name = `login-${loginName}`
+    this.layout = layout
+  }
+
+  /** Redirects to the start page, and sets the cookie. Without a token, it removes the cookie. */
+  goHome({ headers }: HttpServerRequest, token?: string): Response {
+    // Behind a proxy that ends TLS, only the browser's `Origin` shows whether the page has HTTPS.
+    const secure = headers["origin"]?.startsWith("http:") !== true
+    const options = { httpOnly: true, sameSite: "lax", path: "/", secure } as const
+    const expiry = token === undefined ? { maxAge: 0 } : {}
+    return HttpServerResponse.setCookieUnsafe(home, this.name, token ?? "", { ...options, ...expiry })
+  }
+
+  /** Runs `work` unless the request is forged. If it fails or hangs, logs why and shows `onFailure`. */
+  respond<R>(
+    request: HttpServerRequest,
+    onFailure: pages.Page,
+    work: Effect.Effect<Response | pages.Page, unknown, R>
+  ): Effect.Effect<Response, never, R> {
+    const outcome = isCrossOrigin(request) ? Effect.succeed(pages.crossSite) : Effect.timeout(work, patienceMillis)
+    return outcome.pipe(
+      Effect.catchCause((cause) => Effect.as(Effect.logError("A login or logout has failed", cause), onFailure)),
+      Effect.map((result) =>
+        HttpServerResponse.isHttpServerResponse(result) ? result : pages.render(result, this.layout)
+      )
+    )
+  }
+}
