@@ -17,7 +17,7 @@ import { DTopic, Sessions, Store, Tx } from "@weft/domain"
 import * as Lock from "@weft/domain/Lock"
 import * as RemoteStore from "@weft/server/RemoteStore"
 import { charges, invoices, mails, receipts } from "../apps/billing/src/data.ts"
-import { MailRejected } from "../apps/billing/src/mailer.ts"
+import { MailerUnavailable } from "../apps/billing/src/mailer.ts"
 import { remind } from "../apps/billing/src/reminders.ts"
 import { seed } from "../apps/billing/src/seed.ts"
 import { freePort } from "../packages/backends/test/services/kit.ts"
@@ -67,7 +67,7 @@ const pay = Tx.fn("payInvoice")(function* () {
 })
 
 const send = Effect.flatMap(Random.next, (luck) =>
-  luck < 0.1 ? Effect.fail(new MailRejected({ message: "451 Try again later" })) : Effect.sleep("100 millis")
+  luck < 0.1 ? Effect.fail(new MailerUnavailable({ message: "451 Try again later" })) : Effect.sleep("100 millis")
 )
 
 /** What each process of the service does. */

@@ -1,5 +1,5 @@
 /** All that the service stores. A collection is a name and a Schema: making one opens nothing. */
-import { Schema, Struct } from "effect"
+import { Predicate, Schedule, Schema, Struct } from "effect"
 import { DCounter, DJobs, DMap, Migrations } from "@weft/domain"
 import { Customer, Invoice, Mail } from "./model.ts"
 
@@ -34,7 +34,15 @@ export const invoices = DMap.indexed("invoices", {
 export const lastCustomerId = DCounter.make("lastCustomerId")
 export const lastInvoiceId = DCounter.make("lastInvoiceId")
 
-export const mails = DJobs.make("mails", { value: Mail })
+/** A mail that fails is retried for a day, unless the provider has refused it. Then it is dead, and waits for you. */
+export const mails = DJobs.make("mails", {
+  value: Mail,
+  retry: Schedule.min([Schedule.exponential("1 second"), Schedule.spaced("1 hour")]).pipe(
+    Schedule.jittered,
+    Schedule.upTo({ times: 35 }),
+    Schedule.while(({ input }) => !Predicate.isTagged(input, "MailRejected"))
+  )
+})
 
 /** How often the card was declined for the invoice with this id. */
 export const declines = DMap.make("declines", { key: Schema.Int, value: Schema.Int })

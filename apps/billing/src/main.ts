@@ -34,7 +34,7 @@ const checkedStore = Migrations.layerCheck([customers, invoices, declines, mails
 )
 
 Effect.all([serve, sendMails, chargeInvoices, sendReceipts, remind], { concurrency: "unbounded" }).pipe(
-  Effect.provide([checkedStore, backend, Mailer.layerLog, Cards.layer]),
+  Effect.provide([checkedStore, backend, Mailer.layer, Cards.layer]),
   Effect.provideService(Sessions.Owner, `billing ${process.pid}`),
   NodeRuntime.runMain
 )

@@ -67,7 +67,7 @@ export class Provider {
     if (behaviour === "accepts in silence") return
     const status = this.#statuses.get(key)!
     const text = JSON.stringify({ key })
-    if (behaviour !== "answers twice") return void response.writeHead(status).end(text)
+    if (behaviour !== "answers twice") return void response.writeHead(status, { location: "/" }).end(text)
     request.socket.end(`HTTP/1.1 ${status} \r\ncontent-length: ${Buffer.byteLength(text)}\r\n\r\n${text}`.repeat(2))
   }
 }
