@@ -50,7 +50,7 @@ const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
     "papaparse"
   ],
   "apps/demo": [...node, "@weft/"],
-  "apps/billing": [...node, "@weft/", "jose"]
+  "apps/billing": [...node, "@weft/"]
 }
 
 const dependenciesOf = (home: string, more: ReadonlyArray<string> = []): Ban =>

@@ -29,7 +29,7 @@ it("the browser bundle has no server code, and stays below 135 kB gzipped withou
     write: false
   })
   const { inputs } = Object.values(metafile.outputs)[0]!
-  const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/src\/(serve|auth)\/|\/jose\//
+  const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/src\/(serve|auth)\//
   expect(Object.keys(inputs).filter((id) => inputs[id]!.bytesInOutput > 0 && heavy.test(id))).toEqual([])
   expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(135_000)
 })

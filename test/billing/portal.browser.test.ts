@@ -127,6 +127,7 @@ inPortal("the customers' page in Chromium", ({ leadTo, line, open, run, serve, s
     const link = /mail to bob@example.com: Log in at \S+(\/login\?token=[\w.-]+)\s/
     await expect.poll(servers[0].log, polling).toMatch(link)
     await page.goto(site() + link.exec(servers[0].log())![1])
+    await page.getByRole("button", { name: "Log in" }).click()
     await untilListMatchesStore(page, bob, Infinity)
     const found = await intrude()
     expect(found).toMatchObject({ account: { name: "Bob" }, pay: "NotOpen", map: expect.any(String), http: 401 })

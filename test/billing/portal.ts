@@ -1,12 +1,11 @@
 /** Registers tests that use the customers' page of the billing service in Chromium. */
 import { execFileSync, spawn } from "node:child_process"
-import { randomUUID } from "node:crypto"
 import { once } from "node:events"
 import * as fs from "node:fs"
 import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { DateTime, Effect, Exit, ManagedRuntime, Scope } from "effect"
-import { SignJWT } from "jose"
+import { HttpServerRequest } from "effect/http"
 import type { Page } from "playwright-core"
 import { afterAll, beforeAll, expect } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
@@ -15,12 +14,12 @@ import { hangMillis } from "@weft/domain/test/timeouts"
 import { until } from "@weft/domain/test/until"
 import { customers } from "../../apps/billing/src/data.ts"
 import { Customer, type Invoice } from "../../apps/billing/src/model.ts"
+import * as Login from "../../packages/server/src/Login.ts"
 import { type Proxy, proxy } from "../../packages/server/test/support/connection.ts"
 import { root } from "../../scripts/files.ts"
 import { inChromium, type OpenTab } from "../pages/chromium.ts"
 
 const app = join(root, "apps", "billing")
-const secret = "only for this test, and 32 letters"
 export const polling = { timeout: hangMillis, interval: 10 }
 
 /** The customers that are stored at the start. Their addresses are `ada@example.com` and `bob@example.com`. */
@@ -51,12 +50,12 @@ export interface Portal {
   readonly site: () => string
   readonly line: () => Proxy
   readonly leadTo: (service: Pick<Service, "port">) => void
-  /** Sets the cookie that a link would set, but with any lifetime. Returns its expiry. */
+  /** Sets the cookie that a link would set, but with any lifetime. Returns a time just before its expiry. */
   readonly setCookie: (page: Page, customerId: number, seconds?: number) => Promise<number>
 }
 
 const spawnService = (home: string, variables: NodeJS.ProcessEnv) => {
-  const defaults = { WEFT_STORE: "file:billing.weft", LOGIN_SECRET: secret, HOST: "127.0.0.1", PORT: "0" }
+  const defaults = { WEFT_STORE: "file:billing.weft", HOST: "127.0.0.1", PORT: "0" }
   const env = { ...process.env, ...defaults, ...variables }
   const child = spawn(process.execPath, [join(app, "src", "main.ts")], { cwd: home, env })
   const closed = once(child, "close")
@@ -119,11 +118,16 @@ export const inPortal = (name: string, register: (portal: Portal) => void): void
         return started()
       },
       setCookie: async (page, customerId, seconds = 3600) => {
-        const exp = Math.ceil(Date.now() / 1000) + seconds
-        const token = new SignJWT({ sub: String(customerId), aud: "cookie", exp, jti: randomUUID() })
-        const value = await token.setProtectedHeader({ alg: "HS256" }).sign(Buffer.from(secret))
-        await page.context().addCookies([{ name: "login", value, url: site() }])
-        return exp * 1000
+        const timeToLive = seconds * 1000
+        const expiry = Date.now() + timeToLive
+        const login = Login.withSessions({ name: "customers", identify: Effect.die, permissions: {}, timeToLive })
+        const request = HttpServerRequest.fromWeb(new Request(site()))
+        const { cookies } = await store.runPromise(
+          Effect.provideService(login.logIn(String(customerId)), HttpServerRequest.HttpServerRequest, request)
+        )
+        const set = Object.values(cookies.cookies).map(({ name, value }) => ({ name, value, url: site() }))
+        await page.context().addCookies(set)
+        return expiry
       }
     })
   })
