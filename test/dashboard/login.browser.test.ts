@@ -57,6 +57,26 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
   })
   afterAll(() => browser.close())
 
+  it.each(["logout", "login"])("a %s ends the browser's previous login, and closes its WebSockets", async (action) => {
+    const url = await serveDashboard("secret")
+    const context = await browser.newContext()
+    onTestFinished(() => context.close())
+    context.setDefaultTimeout(hangMillis)
+    const page = await context.newPage()
+    await page.goto(url)
+    await submit(page, "secret")
+    await page.getByText("Nothing is wrong").waitFor()
+    const [cookie] = await context.cookies()
+    await page.evaluate(`new Promise((onopen) => {
+      window.socket = Object.assign(new WebSocket("${url.replace("http", "ws")}/rpc"), { onopen })
+    })`)
+
+    await context.request.post(`${url}/${action}`, { form: { token: "secret" } })
+    await expect.poll(() => page.evaluate("socket.readyState === WebSocket.CLOSED"), { timeout: hangMillis }).toBe(true)
+    const copy = await fetch(`${url}/rpc`, { method: "POST", headers: { cookie: `${cookie!.name}=${cookie!.value}` } })
+    expect(copy.status).toBe(401)
+  })
+
   it("logs in with the token, keeps separate logins for two servers, and refuses other origins", async () => {
     const [first, second, other] = await Promise.all([
       serveDashboard("secret"),

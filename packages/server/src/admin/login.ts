@@ -6,6 +6,7 @@
 import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
 import { IncomingMessage } from "node:http"
 import { isIP } from "node:net"
+import type { Duplex } from "node:stream"
 import { TLSSocket } from "node:tls"
 import * as ByteSize from "effect/ByteSize"
 import * as Clock from "effect/Clock"
@@ -131,6 +132,7 @@ const maxLogouts = 10_000
  */
 const makeCookieSigner = (key: string | Buffer) => {
   const ended = new Set<string>()
+  const cookieOfSocket = new Map<Duplex, string>()
   const signed = (hash: Buffer, login: string) =>
     `${login}.${createHmac("sha256", key).update(hash).update(login).digest("base64url")}`
   return {
@@ -140,7 +142,16 @@ const makeCookieSigner = (key: string | Buffer) => {
       isEqualText(cookie, signed(hash, cookie.split(".")[0]!)) &&
       nowMillis < Number.parseInt(cookie) &&
       !ended.has(cookie),
+    /** Notes a WebSocket, which `end` closes. Otherwise the browser's other tabs would keep working. */
+    watch: (socket: Duplex, cookie: string): void => {
+      if (socket.destroyed) return
+      cookieOfSocket.set(socket, cookie)
+      socket.once("close", () => cookieOfSocket.delete(socket))
+    },
     end: (cookie: string): void => {
+      // A login may come with any cookie, or none.
+      if (!/^\d{1,16}_\w{24}\.[\w-]{43}$/.test(cookie)) return
+      for (const [socket, its] of cookieOfSocket) if (its === cookie) socket.destroy()
       if (ended.add(cookie).size > maxLogouts) ended.delete(ended.values().next().value!)
     }
   }
@@ -183,6 +194,8 @@ const makeLoginHandler = (
     // The limit has counted this attempt as a wrong token before it was checked. The token was right, so take that
     // back.
     counted.undo()
+    // No logout could reach the browser's previous login, once its cookie is replaced.
+    cookies.end(cookieIn(request))
     const cookie = cookies.make(hashOf(token), yield* loginTime)
     return HttpServerResponse.setCookieUnsafe(redirectToDashboard, cookieName(request), cookie, cookieOptions(request))
   })
@@ -239,6 +252,7 @@ export const makeLogin = (
       // `identify` closes the socket that it gets when the token is revoked. Only a WebSocket needs that. Other
       // connections must stay open, because a proxy may use one of them for several people.
       const upgradedSocket = request.headers["upgrade"] === undefined ? undefined : socketOf(request)
+      if (upgradedSocket !== undefined) cookies.watch(upgradedSocket, cookieIn(request))
       return Effect.matchEffect(
         Effect.flatMap(loginTime, (now) =>
           authenticator.identify(upgradedSocket, (hash) => cookies.isValid(cookieIn(request), hash, now))
