@@ -1,5 +1,4 @@
 /** Fields of payloads, and operations, that the tables of several kinds of collections share. */
-import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import { omittable } from "../protocol/Wire.ts"
 import { type Requeuing, rpc } from "./Kind.ts"
@@ -26,7 +25,3 @@ export const requeueCall = (how?: Requeuing) =>
 
 /** For `follow`, which begins with a snapshot: after a lost connection, it simply begins again. */
 export const fromStart = { resume: <P>(payload: P): P => payload }
-
-/** Runs `write` if the condition holds. Returns whether it did. */
-export const onlyIf = <E, R>(condition: Effect.Effect<boolean, E, R>, write: Effect.Effect<unknown, E, R>) =>
-  Effect.tap(condition, (holds) => (holds ? write : Effect.void))

@@ -3,7 +3,10 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
 import {
+  attemptOf,
   clearFirst,
+  contentOf,
+  countMiss,
   Description,
   IsReleasing,
   IsYielding,
@@ -153,6 +156,15 @@ export class MemberCall implements ServerCall {
       const merge = mergeOf(this.member.name, client)
       return merge === undefined ? write(value) : Effect.flatMap(merged(merge), write)
     })
+  }
+
+  replacing<E>(isUnchanged: Effect.Effect<boolean, E, any>, write: Effect.Effect<unknown, E, any>) {
+    const count = Effect.withFiber((fiber) => {
+      const branch = attemptOf(fiber)!
+      return Effect.map(isUnchanged, () => countMiss(branch, contentOf(branch)))
+    })
+    // The attempt may have other calls. A branch that repeats the comparison has only the keys of this one.
+    return Effect.tap(isUnchanged, (holds) => (holds ? write : Tx.transactWith(count, { store: this.member.store! })))
   }
 
   orNone<A, E>(operation: Effect.Effect<A, E, any>) {

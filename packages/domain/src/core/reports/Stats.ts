@@ -84,7 +84,7 @@ export interface Stats {
   readonly job: string
   readonly calls: number
   readonly errors: number
-  /** Attempts that have had a conflict. */
+  /** Runs of a body that were lost, mostly to a conflict. A run that has ended in `Tx.retry` is not lost. */
   readonly conflicts: number
   readonly roundTrips: number
   readonly times: Histogram.Histogram

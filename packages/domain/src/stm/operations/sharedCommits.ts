@@ -7,6 +7,7 @@ import { typeId } from "../../core/typeId.ts"
 import { NestedLimits } from "../contention/NestedLimits.ts"
 import type { Attempt } from "../kernel/Attempt.ts"
 import type { Participant } from "../kernel/Participant.ts"
+import type { Contested } from "../reports/CountedCall.ts"
 
 /** Whether a key is of a collection's content. Streams don't show its other cells, such as its size. */
 const isContent = (key: Key): boolean => key.charCodeAt(decodePart(key, 0).next) === typeBytes.true
@@ -27,6 +28,15 @@ export const dependsOn = ({ journal }: Attempt, { journal: earlier }: Attempt): 
   ((journal.deletedRanges ?? earlier.deletedRanges) !== undefined ||
     earlier.hasChanged(journal, 0) ||
     journal.entries.some((entry) => hides(entry, earlier.find(entry.key)?.kind)))
+
+/** Returns the content of collections that a branch has used, for reports. With `writer`, only what that has written. */
+export const contentOf = ({ journal }: Attempt, writer?: Attempt): Contested => ({
+  keys: journal.entries.filter(
+    ({ key }) =>
+      isContent(key) && (writer === undefined || (writer.journal.find(key)?.kind ?? WriteKind.none) !== WriteKind.none)
+  ),
+  ranges: writer === undefined ? (journal.ranges ?? []) : []
+})
 
 /** The others would wait for its effects of `Tx.onCommit`. Nested limits would count their conflicts and their time. */
 export const needsOwnTransaction = ({ hooks, transaction }: Attempt): boolean =>

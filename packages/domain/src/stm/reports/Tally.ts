@@ -143,14 +143,14 @@ export class Tally {
     this.buckets[Histogram.bucketOf(millis)]! += weight
   }
 
-  /** Counts an attempt that has conflicted on these keys. */
-  conflict(keys: ReadonlyArray<Key>): void {
+  /** Counts runs of a body that were lost. `keys` are those whose change has caused that, if any. */
+  conflict(keys: ReadonlyArray<Key>, runs = 1): void {
     if (!this.isActive) this.activate()
-    this.conflicts++
+    this.conflicts += runs
     const lost = (this.lost ??= new Map<Key, number>())
     for (const whole of keys) {
       const key = whole.slice(0, maxCharacters)
-      if (lost.size < maxKeys || lost.has(key)) lost.set(key, (lost.get(key) ?? 0) + 1)
+      if (lost.size < maxKeys || lost.has(key)) lost.set(key, (lost.get(key) ?? 0) + runs)
       // The map is full, so every count goes down by one, and keys at 0 are dropped (the algorithm of Misra and Gries).
       // So a hot key gets into the map, however late it appears.
       else for (const [other, count] of lost) void (count === 1 ? lost.delete(other) : lost.set(other, count - 1))

@@ -20,7 +20,6 @@ import { catchDecoderDefect } from "../../protocol/decoderDefects.ts"
 import { disputedInput, disputedOutput, unreadableValue } from "../../protocol/protocolError.ts"
 import { changeOf, wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
-import { onlyIf } from "../fields.ts"
 import {
   type Stub,
   batched,
@@ -231,7 +230,7 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
           const isUnchanged = isUnchangedFrom(h.name, p.before, jsonOf(server, doc), (json) =>
             parts.fromJson(doc.path, json)
           )
-          return onlyIf(isUnchanged, keep(server, doc, value, write, true))
+          return server.replacing(isUnchanged, keep(server, doc, value, write, true))
         }),
       signed
     ),

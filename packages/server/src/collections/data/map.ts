@@ -110,7 +110,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
       Schema.Boolean,
       (p, server) => {
         const write = (value: V) => h.modify(p.key, () => value, Fields.optionsOf(p))
-        return Fields.onlyIf(hasVersion(p), keep(p, server, write))
+        return server.replacing(hasVersion(p), keep(p, server, write))
       },
       options
     ),
@@ -118,7 +118,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
       "write",
       { key: k, version: Fields.Version },
       Schema.Boolean,
-      (p) => Fields.onlyIf(hasVersion(p), h.remove(p.key)),
+      (p, server) => server.replacing(hasVersion(p), h.remove(p.key)),
       batchedByKey
     )
   }

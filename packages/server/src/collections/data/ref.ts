@@ -12,7 +12,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
-import { Expected, onlyIf, optionsOf, Version } from "../fields.ts"
+import { Expected, optionsOf, Version } from "../fields.ts"
 import {
   type Stub,
   batched,
@@ -68,7 +68,7 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
       Schema.Boolean,
       (p, server) => {
         const write = (next: A) => h.update(() => next)
-        return onlyIf(hasVersion(p.version), keep(p, server, write))
+        return server.replacing(hasVersion(p.version), keep(p, server, write))
       },
       signed
     ),

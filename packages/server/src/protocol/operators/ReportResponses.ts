@@ -34,7 +34,7 @@ export const NameStats = Struct({
   error: optional(Text),
   /** When the latest streak of steps with errors began. Steps without calls don't end a streak. */
   errorsSinceMillis: optional(Num),
-  /** The number of calls plus the number of attempts that have conflicted. */
+  /** How often the body has run, apart from the runs that have asked to wait. */
   attempts: Num,
   p50: optional(Num),
   p99: optional(Num),

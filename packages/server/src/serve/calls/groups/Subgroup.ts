@@ -22,6 +22,9 @@ import {
   type Attempt,
   attemptOf,
   beginSharing,
+  blameLeftOut,
+  contentOf,
+  countRuns,
   isBailout,
   dependsOn,
   needsOwnTransaction,
@@ -108,6 +111,7 @@ export class Subgroup {
   private readonly turns: Array<((turn: Effect.Effect<void>) => void) | undefined> = []
   private isStopped = false
   private begunCalls = 0
+  private runs = 0
 
   constructor(group: Group, attempt: Attempt, from: number, isSingle: boolean, usedLength: number) {
     this.group = group
@@ -239,13 +243,17 @@ export class Subgroup {
     const run = inBranch((branch) => {
       afterDrop = undefined
       this.branches[index] = branch
+      countRuns(attempt, ++this.runs)
       const [beganMillis, { roundTrips }] = [monotonicMillis(transaction.clock()), transaction]
       const end = (outcome: Outcome<unknown>): AnyEffect<A> => {
         const now = monotonicMillis(transaction.clock())
         if (fibers.length === index + 1 && transaction.roundTrips === roundTrips) group.busyMillis += now - beganMillis
         if (now >= group.deadlineMillis) return leftOut
         return Effect.flatMapEager(this.turn(index), () => {
-          if (this.isFull || needsOwnTransaction(branch) || dependsOn(branch, attempt)) return leftOut
+          if (this.isFull || needsOwnTransaction(branch) || dependsOn(branch, attempt)) {
+            blameLeftOut(attempt, contentOf(branch, attempt))
+            return leftOut
+          }
           const { lastSingle, streak } = group
           if (index === 0 && lastSingle !== undefined)
             streak.length = dependsOn(branch, lastSingle) ? streak.length + 1 : 0

@@ -21,6 +21,7 @@ import {
   asReader,
   attemptOf,
   countAsCalls,
+  countRuns,
   hasRedacted,
   IsAudited,
   JsonCodec,
@@ -289,6 +290,7 @@ class GroupCopy implements Group {
     const indexesOf = (texts: ReadonlyArray<string> = []) =>
       texts.flatMap((text, index) => (index < from || text === absent ? [] : index))
     let indexes: ReadonlyArray<number> = []
+    countRuns(attemptOf(fiber)!, 0)
     countAsCalls(
       attemptOf(fiber)!,
       (cause) =>
