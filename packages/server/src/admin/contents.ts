@@ -9,7 +9,9 @@ import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import { type Key, keysWithin } from "@weft/domain/core/keys/Key"
 import { Description, InspectItems, InspectTopics, toJsonBy } from "@weft/domain/internal"
+import { invalidInput } from "@weft/domain/internal/errors"
 import { Stamp, type Part } from "@weft/domain/Key"
+import * as Tx from "@weft/domain/Tx"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import {
   type By,
@@ -20,6 +22,7 @@ import {
 } from "../protocol/operators/AdminResponses.ts"
 import { type Cut, truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
 import { listEntries } from "./mapOrders.ts"
+import { removeEntry } from "./maps.ts"
 import { newestMessages, oneMessage } from "./topics.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 import { holdersOf, type Listed, waitingIn, withHolders, type Work, type WorkOfSpace, workOfQueue } from "./work.ts"
@@ -29,6 +32,7 @@ export interface Query {
   readonly cursor?: string | undefined
   /** A prefix of keys in a map, the id of a message, or the subscription of dead letters. */
   readonly search?: string | undefined
+  readonly timeZone?: string | undefined
   readonly by?: By | undefined
   readonly reverse?: boolean | undefined
 }
@@ -42,7 +46,8 @@ export interface Section {
   readonly count?: ((max: number) => Read<Counted>) | undefined
   readonly rows: (query: Query) => Read<Rows>
   readonly retry?: ((id: string) => Read<boolean>) | undefined
-  readonly remove?: ((id: string) => Read<boolean>) | undefined
+  /** With `version`, it refuses a row whose value has changed. */
+  readonly remove?: ((id: string, version?: number) => Read<boolean>) | undefined
   /** Ends the backoffs of all rows, and returns their number. */
   readonly retryDelayed?: Read<number> | undefined
 }
@@ -82,11 +87,9 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
   switch (entry.kind) {
     case "DMap": {
       const { handle } = entry
-      const remove = (id: string) => Effect.flatMap(keyOf(entry, id), (key) => handle.removeMany([key]))
+      const remove = (id: string, version?: number) => removeEntry(entry, id, version)
       const rows = (query: Query) => listEntries(entry, query)
-      return [
-        { name: "entries", count: exactly(handle.size), rows, remove: (id) => Effect.map(remove(id), isPositive) }
-      ]
+      return [{ name: "entries", count: exactly(handle.size), rows, remove }]
     }
     case "DSet":
       return [setSection(entry)]
@@ -143,11 +146,20 @@ const countersSection = (entry: EntryOf<"DCounterByKey">): Section => ({
     const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
     const rows = (yield* entry.handle.entries({ after, limit: limit + 1 })).map(([stored, value]) => {
       const key = toJsonBy(entry.key)(stored)
-      return { id: JSON.stringify(key), cells: { key: truncateJson(key) }, fields: { value } }
+      return { id: JSON.stringify(key), cells: { key: truncateJson(key) }, fields: { value }, version: value }
     })
     return pageOf(rows)
   }),
-  remove: (id) => Effect.as(Effect.flatMap(keyOf(entry, id), entry.handle.reset), true)
+  remove: Effect.fnUntraced(
+    function* (id, shown) {
+      const key = yield* keyOf(entry, id)
+      const now = shown === undefined ? undefined : yield* entry.handle.get(key)
+      if (now !== shown)
+        return yield* invalidInput(`The counter has changed from ${shown} to ${now}. Nothing was removed`)
+      return yield* Effect.as(entry.handle.reset(key), true)
+    },
+    (self) => Tx.transact(self)
+  )
 })
 
 const messagesSection = (entry: EntryOf<"DTopic">): Section => ({

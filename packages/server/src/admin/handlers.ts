@@ -225,10 +225,10 @@ const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onl
 })
 
 const sectionChanges = (shared: Shared, bulk: BulkRuns, viewer: Read<Viewer>) => ({
-  "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section }: Payload<"Admin.change">) {
+  "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section, version }: Payload<"Admin.change">) {
     const change = (yield* sectionOf(shared, yield* viewer, { collection, section }, "write"))[action]
     return yield* (
-      change?.(id) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
+      change?.(id, version) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
     )
   }),
   "Admin.retryDelayed": Effect.fnUntraced(function* ({ collection, ...request }: Payload<"Admin.retryDelayed">) {
@@ -290,8 +290,8 @@ const handlersWith = (shared: Shared, bulk: BulkRuns, identity: Identity, { hasL
         Effect.map(({ rows }) => rows.find((row) => row.id === id) ?? null),
         revealIf(reveal)
       ),
-    "Admin.searchEntries": ({ collection, cursor, reveal, text }) =>
-      Effect.flatMap(map(collection), (found) => searchStepOf(found, text, cursor)).pipe(revealIf(reveal)),
+    "Admin.searchEntries": ({ collection, cursor, reveal, ...search }) =>
+      Effect.flatMap(map(collection), (found) => searchStepOf(found, search, cursor)).pipe(revealIf(reveal)),
     ...sectionChanges(shared, bulk, viewer),
     "Admin.entry": Effect.fnUntraced(function* ({ collection, id, reveal }) {
       const entry = yield* Effect.flatMap(map(collection), (found) => entryOf(found, id)).pipe(revealIf(reveal))
@@ -299,9 +299,15 @@ const handlersWith = (shared: Shared, bulk: BulkRuns, identity: Identity, { hasL
         ? entry
         : { ...entry, readOnly: "You have read-only permission" }
     }),
-    "Admin.edit": ({ collection, ...edit }) =>
-      // The fields that were not typed keep their secrets. No response has them.
-      Effect.flatMap(map(collection, "write"), (found) => editEntry(found, edit)).pipe(revealIf(true)),
+    "Admin.edit": ({ collection, withOutcome = false, ...edit }) =>
+      Effect.flatMap(map(collection, "write"), (found) => editEntry(found, edit)).pipe(
+        // The fields that were not typed keep their secrets. The response has them only with `reveal`.
+        revealIf(true),
+        Effect.map((saved) => (withOutcome ? { saved } : undefined)),
+        Effect.catchTag("Refused", ({ error, path }) =>
+          withOutcome ? Effect.succeed({ refusal: error.reason.message, path }) : Effect.fail(error)
+        )
+      ),
     "Admin.subscriptions": ({ collection }) =>
       Effect.flatMap(Effect.flatMap(openAny(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
     "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),

@@ -6,52 +6,24 @@
  * they are read as they are stored.
  */
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import * as Result from "effect/Result"
-import * as Schema from "effect/Schema"
-import * as SchemaAST from "effect/SchemaAST"
+import type * as Schema from "effect/Schema"
 import { hasSecretAt } from "@weft/domain/core/values/Secrets"
 import { fieldOf } from "@weft/domain/core/values/Shape"
 import type * as DMap from "@weft/domain/DMap"
-import { Description, InspectMaps, JsonCodec, toJsonBy, toJsonIn } from "@weft/domain/internal"
-import { inAnyOrder, runSchema, type SchemaContext } from "@weft/domain/internal/client"
+import { Description, InspectMaps, toJsonBy, toJsonIn } from "@weft/domain/internal"
+import { inAnyOrder, type SchemaContext } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { Bounds, Part } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminResponses.ts"
-import * as TypedText from "../text/TypedText.ts"
 import { truncateJson, fieldsBy, fromId, shapeOf, withDates } from "./columns.ts"
+import { type Search, type Selection, selectionsOf } from "./keySearch.ts"
 import { type AnySchema, ownOf } from "./maps.ts"
 import { Reveal, secretShapesOf } from "./secrets.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 
 type StoredMap = EntryOf<"DMap">
-
-/** The input for the first parts of a tuple: a JSON array of them, or else the first alone. */
-const partsOf = (text: string): ReadonlyArray<unknown> => {
-  const given = TypedText.parseJson(text)
-  // An empty array is not used as the prefix, because it would match every key.
-  return Array.isArray(given) && given.length > 0 ? given : [TypedText.argument(text)]
-}
-
-/**
- * Turns a search text into the bounds of a read. The text is a prefix for keys that are strings, the first parts for
- * keys that are tuples, and the whole key for all others. Fails with the reason why no key of this Schema can match.
- */
-const boundsOf = (schema: AnySchema, text: string, context: SchemaContext): Result.Result<Bounds<any>, string> => {
-  if (text === "") return Result.succeed({})
-  const { ast } = schema
-  if (SchemaAST.isString(ast) && ast.encoding === undefined) return Result.succeed({ prefix: text })
-  const read = (each: AnySchema, input: unknown): Result.Result<unknown, string> => {
-    const json = TypedText.reader(each).toJson(input)
-    if (Result.isFailure(json)) return Result.fail(json.failure.message)
-    const key = Exit.getSuccess(runSchema(Schema.decodeUnknownEffect(JsonCodec.of(each))(json.success), context))
-    return Result.fromOption(key, () => "The text does not match their Schema")
-  }
-  if (!SchemaAST.isArrays(ast)) return Result.map(read(schema, TypedText.argument(text)), (equals) => ({ equals }))
-  const partAt = (i: number) => Schema.make<AnySchema>(ast.elements[i] ?? ast.rest[0] ?? ast)
-  return Result.map(Result.all(partsOf(text).map((part, i) => read(partAt(i), part))), (prefix) => ({ prefix }))
-}
 
 export interface Found {
   readonly key: unknown
@@ -78,12 +50,14 @@ interface Position {
 export interface Order {
   readonly by: By
   readonly key: AnySchema
+  /** The fields of which an index makes its keys. */
+  readonly fields?: ReadonlyArray<string> | undefined
   /**
    * Whether its keys may come from `Redacted` fields that are hidden. The sort order, the matches and the cursors would
    * then reveal these secrets.
    */
   readonly needsSecrets: boolean
-  readonly read: (bounds: Bounds<any>, position: Position) => Read<FoundPage>
+  readonly read: (selection: Selection, position: Position) => Read<FoundPage>
 }
 
 /** A person can page through keys that don't sort by value, too. They are then in the order of their stored form. */
@@ -98,20 +72,23 @@ const byKey = ({ handle, key }: StoredMap, context: SchemaContext): Order => ({
   key: key!,
   needsSecrets: false,
   // This uses `handle.results`, because `handle.page` fails as a whole if one value can't be read.
-  read: Effect.fnUntraced(function* (bounds, { cursor, reverse, rows = pageRows }) {
+  read: Effect.fnUntraced(function* ({ bounds, where }, { cursor, reverse, rows = pageRows }) {
     const last = cursor === undefined ? undefined : yield* fromId<any>(key!, cursor)
     const afterCursor = reverse === true ? { until: last, reverse } : { after: last }
     const entries = yield* handle.results({ ...(bounds as Bounds<Part>), ...afterCursor, ...anyOrder, limit: rows + 1 })
     const found = entries.slice(0, rows).map(([key, value]) => ({ key, value }))
-    return { found, next: entries.length > rows ? cursorAfter(key, found.at(-1)!, context) : undefined }
+    const next = entries.length > rows ? cursorAfter(key, found.at(-1)!, context) : undefined
+    return { found: where === undefined ? found : found.filter((each) => where(each.key)), next }
   })
 })
 
 const readIndexByHandle =
-  (index: DMap.MapIndex<unknown, Part, unknown>): Order["read"] =>
-  (bounds, { cursor, reverse }) =>
+  (index: DMap.MapIndex<unknown, Part, unknown>, keysOf: (value: any, key: any) => Iterable<unknown>): Order["read"] =>
+  ({ bounds, where }, { cursor, reverse }) =>
     Effect.map(index.page({ ...bounds, ...anyOrder, cursor, reverse, limit: pageRows }), ({ entries, next }) => ({
-      found: entries.map(([key, value]) => ({ key, value: Result.succeed(value) })),
+      found: entries
+        .filter(([key, value]) => where === undefined || [...keysOf(value, key)].some(where))
+        .map(([key, value]) => ({ key, value: Result.succeed(value) })),
       next
     }))
 
@@ -124,8 +101,9 @@ const readStoredIndex = (
   { handle }: StoredMap,
   { fields, key, keyShape, name, page }: InspectMaps.Index
 ): Order["read"] =>
-  Effect.fnUntraced(function* (bounds, { cursor, reverse }) {
-    const { entries, next } = yield* page({ ...bounds, ...anyOrder, cursor, reverse, limit: pageRows })
+  Effect.fnUntraced(function* ({ bounds, where }, { cursor, reverse }) {
+    const { entries: all, next } = yield* page({ ...bounds, ...anyOrder, cursor, reverse, limit: pageRows })
+    const entries = all.filter(({ indexKey }) => where?.(indexKey) ?? true)
     const hasChanged = entries.some(({ mayBeStale }) => mayBeStale)
     const read = entries.map(({ entryKey, indexKey }) => {
       // The cast is safe, because this key was decoded by the map's own key Schema.
@@ -146,8 +124,8 @@ const readStoredIndex = (
  */
 const withEncodedValues = (order: Order, encode: (value: unknown) => Effect.Effect<Schema.Json>): Order => ({
   ...order,
-  read: Effect.fnUntraced(function* (bounds, position) {
-    const page = yield* order.read(bounds, position)
+  read: Effect.fnUntraced(function* (selection, position) {
+    const page = yield* order.read(selection, position)
     const found = yield* Effect.forEach(page.found, (each): Effect.Effect<Found> =>
       Result.isFailure(each.value)
         ? Effect.succeed(each)
@@ -190,7 +168,11 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
   const declared =
     own === undefined
       ? (yield* InspectMaps.indexesOf(stored.handle)).map((each) => ({ ...each, read: readStoredIndex(stored, each) }))
-      : Object.entries(own.indexes).map(([name, each]) => ({ ...each, name, read: readIndexByHandle(own.by[name]!) }))
+      : Object.entries(own.indexes).map(([name, each]) => ({
+          ...each,
+          name,
+          read: readIndexByHandle(own.by[name]!, each.of!)
+        }))
   // An index may be listed once for each of its generations, the newest first. Keep only the newest.
   const indexes = declared
     .filter(({ name }, i) => declared.findIndex((other) => other.name === name) === i)
@@ -199,6 +181,7 @@ export const withOrders = Effect.fnUntraced(function* (stored: StoredMap) {
     by: { index: name },
     // The cast is safe: when a map is made, `Check` ensures that the Schemas of its keys need no services.
     key: key as AnySchema,
+    fields,
     // Code of the application may compute an index key from any field.
     needsSecrets: fields?.some((field) => isHidden(field.split("."))) ?? isHidden([]),
     read
@@ -225,19 +208,37 @@ export const orderOf = ({ entry, indexes, orders }: OrderedMap, by: By): Effect.
   )
 }
 
+/** A page of a search that must test each key reads at most this many pages of keys. */
+const maxTestedPages = 20
+
+const pageOf = Effect.fnUntraced(function* (order: Order, selection: Selection, position: Position) {
+  let page = yield* order.read(selection, position)
+  const isShort = () => selection.where !== undefined && page.next !== undefined && page.found.length < pageRows
+  for (let pages = 1; isShort() && pages < maxTestedPages; pages++) {
+    const { found, next, warning = page.warning } = yield* order.read(selection, { ...position, cursor: page.next })
+    page = { found: [...page.found, ...found], next, warning }
+  }
+  return page
+})
+
 /**
- * Returns a page of the entries whose key in this order begins with `text`. The page is empty if the order
- * `needsSecrets`.
+ * Returns a page of the entries whose key in this order a search means (`keySearch.ts`). Of several meanings, the first
+ * with a match counts. The page is empty if the order `needsSecrets`.
  */
-export const pageIn = (order: Order, text: string, position: Position): Read<FoundPage> =>
-  Effect.withFiber(({ context }): Read<FoundPage> => {
-    const empty = { found: [], next: undefined }
-    if (order.needsSecrets) return Effect.succeed(empty)
-    return Result.match(boundsOf(order.key, text, context), {
-      onSuccess: (bounds) => order.read(bounds, position),
-      onFailure: (why) => Effect.succeed({ ...empty, refusal: `The keys were not searched. ${why}.` })
-    })
-  })
+export const pageIn = Effect.fnUntraced(function* (order: Order, search: Search, position: Position) {
+  const empty: FoundPage = { found: [], next: undefined }
+  if (order.needsSecrets) return empty
+  const { refusal, selections } = selectionsOf(order.key, search, yield* Effect.context())
+  for (const selection of selections) {
+    if (selections.length === 1 && refusal === undefined) return yield* pageOf(order, selection, position)
+    const first = yield* pageOf(order, selection, { ...position, cursor: undefined })
+    if (first.found.length > 0 || first.next !== undefined)
+      return position.cursor === undefined ? first : yield* pageOf(order, selection, position)
+  }
+  const { fields = [] } = order
+  const hint = fields.length > 1 ? ` Type the fields in this order: ${fields.join(", ")}.` : ""
+  return refusal === undefined ? empty : { ...empty, refusal: `No key can match. ${refusal}.${hint}` }
+})
 
 /** Returns a function that gives the JSON of a key as people see it. */
 export const shownKeyBy = ({ context, entry: { handle, key } }: OrderedMap) => {
@@ -259,12 +260,21 @@ interface Query extends Omit<Position, "rows"> {
   readonly by?: By | undefined
   /** The beginning of a key of that order. */
   readonly search?: string | undefined
+  readonly timeZone?: string | undefined
 }
 
-export const listEntries = (stored: StoredMap, { by = "key", cursor, reverse, search = "" }: Query): Read<Rows> =>
+export const listEntries = (
+  stored: StoredMap,
+  { by = "key", cursor, reverse, search = "", timeZone }: Query
+): Read<Rows> =>
   Effect.gen(function* () {
     const map = yield* withOrders(stored)
     const order = yield* orderOf(map, by)
-    const { found, next, refusal, warning = refusal } = yield* pageIn(order, search, { cursor, reverse })
+    const {
+      found,
+      next,
+      refusal,
+      warning = refusal
+    } = yield* pageIn(order, { text: search, timeZone }, { cursor, reverse })
     return { rows: rowsOf(map, found), next, indexes: map.indexes, needsSecrets: order.needsSecrets, warning }
   })

@@ -8,11 +8,14 @@
  * entry twice.
  */
 import * as Effect from "effect/Effect"
+import { identity } from "effect/Function"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "@weft/domain/StoreError"
 import { By, pageRows, type SearchStep } from "../protocol/operators/AdminResponses.ts"
+import * as TypedText from "../text/TypedText.ts"
 import { fromId, shapeOf, withDates } from "./columns.ts"
+import type { Search } from "./keySearch.ts"
 import {
   cursorAfter,
   type Found,
@@ -74,10 +77,10 @@ const isInvalidKey = ({ reason }: StoreError) =>
 
 const emptyPage: FoundPage = { found: [], next: undefined }
 
-const lookUp = Effect.fnUntraced(function* (map: OrderedMap, text: string, by: By, cursor: string | undefined) {
+const lookUp = Effect.fnUntraced(function* (map: OrderedMap, search: Search, by: By, cursor: string | undefined) {
   const order = yield* orderOf(map, by)
   const page: Read<FoundPage> = Effect.catchIf(
-    pageIn(order, text, { cursor }),
+    pageIn(order, search, { cursor }),
     (error) => cursor === undefined && isInvalidKey(error),
     () => Effect.succeed(emptyPage)
   )
@@ -109,25 +112,41 @@ const charactersOf = (json: Schema.Json): number => {
   return sum
 }
 
-const scanEntries = Effect.fnUntraced(function* (map: OrderedMap, text: string, from: string | undefined) {
+const isoTime = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/
+
+/** Finds the text with and without the spaces around it. A day or a time also finds the times within it. */
+const testOf = ({ text, timeZone }: Search): ((json: Schema.Json) => boolean) => {
+  const timesOf = (wanted: string) => {
+    const period = TypedText.period(wanted, timeZone)
+    if (period instanceof TypedText.Refusal) return undefined
+    return (stored: string) => isoTime.test(stored) && TypedText.isWithin(period, stored)
+  }
+  const tests = Array.from(new Set([text, text.trim() || text]), (each) =>
+    valueTest<Schema.Json>(identity, each, timesOf)
+  )
+  return (json) => tests.some((test) => test(json))
+}
+
+const scanEntries = Effect.fnUntraced(function* (map: OrderedMap, search: Search, from: string | undefined) {
   const { entry, orders } = map
-  const findDoubtful = yield* doubtfulEntriesOf(map, text)
+  const findDoubtful = yield* doubtfulEntriesOf(map, search.text.trim())
   let [compared, characters, cursor] = [0, 0, from]
   const shape = shapeOf(entry)
-  const isInKey = valueTest(shownKeyBy(map), text)
-  const isInValue = valueTest((value: unknown) => {
+  const [matches, shownKey] = [testOf(search), shownKeyBy(map)]
+  const isInKey = (key: unknown) => matches(shownKey(key))
+  const isInValue = (value: unknown) => {
     // Hidden secrets are masked in this JSON, so no match depends on a secret.
     const json = entry.toJson(value)
     characters += charactersOf(json)
-    return withDates(shape, json)
-  }, text)
+    return matches(withDates(shape, json))
+  }
   const [found, unreadable]: [Array<Found>, Array<Found>] = [[], []]
   const isFull = () =>
     compared >= maxPerStep.entries || characters >= maxPerStep.characters || found.length >= maxPerStep.matches
   do {
     const areSmall = characters > 0 && characters / compared < maxPerStep.characters / maxPerStep.entries
     const rows = Math.min(areSmall && found.length === 0 ? longPageRows : pageRows, maxPerStep.entries - compared)
-    const page = yield* pageIn(orders[0], "", { cursor, rows })
+    const page = yield* pageIn(orders[0], { text: "" }, { cursor, rows })
     const misses: Array<Found> = []
     cursor = page.next
     for (const [i, each] of page.found.entries()) {
@@ -149,19 +168,19 @@ const scanEntries = Effect.fnUntraced(function* (map: OrderedMap, text: string, 
 })
 
 /** Runs one step of a search. `cursor` is the `next` that the previous step has returned, or `undefined` at first. */
-export const searchStep = (map: OrderedMap, text: string, cursor: string | undefined): Read<Step> =>
+export const searchStep = (map: OrderedMap, search: Search, cursor: string | undefined): Read<Step> =>
   Effect.gen(function* () {
     const position: Position = cursor === undefined ? { at: "key" } : yield* fromId(Position, cursor)
     return position.at === "values"
-      ? yield* scanEntries(map, text, position.cursor)
-      : yield* lookUp(map, text, position.at, position.cursor)
+      ? yield* scanEntries(map, search, position.cursor)
+      : yield* lookUp(map, search, position.at, position.cursor)
   })
 
 /** Runs `searchStep`, and converts its result to the rows that the dashboard shows. */
-export const searchStepOf = (stored: EntryOf<"DMap">, text: string, cursor: string | undefined): Read<SearchStep> =>
+export const searchStepOf = (stored: EntryOf<"DMap">, search: Search, cursor: string | undefined): Read<SearchStep> =>
   Effect.gen(function* () {
     const map = yield* withOrders(stored)
-    const { found, unreadable, ...step } = yield* searchStep(map, text, cursor)
+    const { found, unreadable, ...step } = yield* searchStep(map, search, cursor)
     return {
       ...step,
       rows: rowsOf(map, found),

@@ -4,19 +4,22 @@
  * check all of it.
  */
 import * as Context from "effect/Context"
+import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
+import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type { SchemaContext } from "@weft/domain/internal/client"
 import * as Secrets from "@weft/domain/core/values/Secrets"
 import * as Shape from "@weft/domain/core/values/Shape"
 import type * as DMap from "@weft/domain/DMap"
-import { Description, InspectMaps, JsonCodec, toJsonIn } from "@weft/domain/internal"
+import { Description, hasRedacted, InspectMaps, JsonCodec, toJsonIn } from "@weft/domain/internal"
 import type { Part } from "@weft/domain/Key"
 import { invalidInput } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { type Entry, isShownPlain } from "../protocol/operators/AdminResponses.ts"
+import { type Entry, type EntryField, isShownPlain } from "../protocol/operators/AdminResponses.ts"
 import * as TypedText from "../text/TypedText.ts"
 import { fromId, timeFieldsOf } from "./columns.ts"
 import { asShown, secretShapesOf } from "./secrets.ts"
@@ -83,13 +86,34 @@ const withEntry = Effect.fnUntraced(function* (stored: StoredMap, id: string) {
   return { own, entry, key, found, readOnly: own === undefined ? yield* whyReadOnly(stored, key) : undefined }
 })
 
+/** Returns the fields that a value has or may have. */
+const fieldsOf = (schema: AnySchema, value: unknown): ReadonlyArray<EntryField> => {
+  const { fields } = TypedText.reader(schema)
+  const declared = fields.map(({ isRequired, name, takes }) => {
+    const { null: isNullable, secrets: mayBeSecret, text: takesText } = takes()
+    return { name, isOptional: !isRequired, isNullable, takesText, mayBeSecret }
+  })
+  const names = new Set(fields.map(({ name }) => name))
+  const ofRecord = { isOptional: true, isNullable: false, takesText: true, mayBeSecret: hasRedacted(schema.ast) }
+  const others = Predicate.isObject(value) ? Object.keys(value).filter((name) => !names.has(name)) : []
+  return [...declared, ...others.map((name) => ({ name, ...ofRecord }))]
+}
+
+const inFull = (entry: StoredMap, value: Schema.Json, version: number): Entry => ({
+  value,
+  version,
+  timeFields: timeFieldsOf(entry),
+  fields: fieldsOf(entry.value!, Secrets.isMask(value) ? undefined : value),
+  mayHaveSecrets: hasRedacted(entry.value!.ast)
+})
+
 /** Returns an entry in full, or `null`. `id` is the JSON of its key. */
 export const entryOf = (stored: StoredMap, id: string): Read<Entry | null> =>
   Effect.gen(function* () {
     const { entry, found, own, readOnly } = yield* withEntry(stored, id)
     if (found === undefined) return null
     const value = entry.toJson(own === undefined ? found.value : yield* own.encode(found.value))
-    return { value, version: found.version, timeFields: timeFieldsOf(entry), readOnly }
+    return { ...inFull(entry, value, found.version), readOnly }
   })
 
 interface Edit {
@@ -98,35 +122,89 @@ interface Edit {
   readonly value?: Schema.Json
   readonly text?: string
   readonly fields?: ReadonlyArray<readonly [name: string, text: string]>
+  readonly exact?: ReadonlyArray<readonly [name: string, value: string | null]>
+  readonly absent?: ReadonlyArray<string>
+  readonly reveal?: boolean | undefined
 }
 
 /** Returns the input of `TypedText` that an edit makes of the stored JSON. */
-const inputOf = ({ fields = [], text, value }: Edit, stored: unknown): unknown => {
+const inputOf = ({ absent = [], exact = [], fields = [], text, value }: Edit, stored: unknown): unknown => {
   if (value !== undefined) return value
   if (text !== undefined) return TypedText.parseJson(text)
   if (!Predicate.isObject(stored)) return new TypedText.Refusal("The value has no fields")
-  const typed = fields.map(([name, each]) => [name, TypedText.formField(each, isShownPlain(stored[name]))])
-  return { ...stored, ...Object.fromEntries(typed) }
+  const typed = fields.map(([name, each]) => {
+    // A field without a value has shown no JSON, so its quotes are meant.
+    const isEmpty = !Object.hasOwn(stored, name) || stored[name] === null
+    return [name, isEmpty ? new TypedText.Cell(each) : TypedText.formField(each, isShownPlain(stored[name]))] as const
+  })
+  return Object.fromEntries([...Object.entries(stored), ...typed, ...exact].filter(([name]) => !absent.includes(name)))
 }
 
-/** Replaces the value that had `version`. The checks and the write are one transaction. The entry keeps its expiry time. */
-export const editEntry = (stored: StoredMap, edit: Edit): Read<void> =>
+/** Why an edit was not saved. `path` leads to the part of the value that is the cause. */
+export class Refused extends Data.TaggedError("Refused")<{
+  readonly error: StoreError
+  readonly path: ReadonlyArray<string | number>
+}> {}
+
+const mismatch = (message: string, { path }: TypedText.Refusal) =>
+  new Refused({ error: invalidInput(`The value does not match its Schema: ${message}. Nothing was saved`), path })
+
+type Own = NonNullable<Effect.Success<ReturnType<typeof ownOf>>>
+
+/** Returns the path of the changed field from which an index gets its keys, if one can tell. */
+const changedIn = ({ fields }: Own["indexes"][string], before: unknown, after: unknown): ReadonlyArray<string> => {
+  const at = (json: unknown, path: ReadonlyArray<string>) => path.reduce((part, name) => Object(part)[name], json)
+  const paths = fields?.map((field) => field.split(".")) ?? Object.keys(Object(after)).map((name) => [name])
+  const changed = paths.filter((path) => JSON.stringify(at(before, path)) !== JSON.stringify(at(after, path)))
+  return fields !== undefined || changed.length === 1 ? (changed[0] ?? []) : []
+}
+
+const changedSince = (isRemoved: boolean, outcome: string) =>
+  invalidInput(`The entry was ${isRemoved ? "removed" : "changed"} since you opened it. Nothing was ${outcome}`)
+
+/**
+ * Replaces the value that had `version`, and returns the new entry. The checks and the write are one transaction. The
+ * entry keeps its expiry time.
+ */
+export const editEntry = (stored: StoredMap, edit: Edit) =>
   Effect.gen(function* () {
     const { entry, found, key, own, readOnly } = yield* withEntry(stored, edit.id)
     if (readOnly !== undefined) return yield* invalidInput(`Nothing was saved. ${readOnly}`)
-    if (found?.version !== edit.version) {
-      const what = found === undefined ? "removed" : "changed"
-      return yield* invalidInput(`The entry was ${what} since you opened it. Nothing was saved. Reload it`)
-    }
-    const before = entry.toJson(own === undefined ? found.value : yield* own.encode(found.value))
+    if (found?.version !== edit.version) return yield* changedSince(found === undefined, "saved. Reload it")
+    const jsonOf = (value: unknown) =>
+      Effect.map(own === undefined ? Effect.succeed(value) : own.encode(value), entry.toJson)
+    const before = yield* jsonOf(found.value)
     const input = inputOf(edit, before)
     if (Secrets.hasMask(input))
       return yield* invalidInput("The value has a mask in place of a secret. Nothing was saved. Show the secrets first")
-    const value = yield* Effect.fromResult(TypedText.reader(entry.value!).toJson(input)).pipe(
-      Effect.flatMap((json) => Schema.decodeEffect(JsonCodec.of(entry.value!))(json, { onExcessProperty: "error" })),
-      Effect.mapError(({ message }) =>
-        invalidInput(`The value does not match its Schema: ${message}. Nothing was saved`)
-      )
+    const json = TypedText.reader(entry.value!).toJson(input)
+    if (Result.isFailure(json)) return yield* mismatch(json.failure.message, json.failure)
+    const value = yield* Effect.mapError(
+      Schema.decodeEffect(JsonCodec.of(entry.value!))(json.success, { onExcessProperty: "error" }),
+      (error) => mismatch(TypedText.firstIssueOf(error).message, TypedText.firstIssueOf(error))
     )
-    yield* entry.handle.modify(key, () => value)
-  }).pipe(Tx.transactWith({ label: "edit in the dashboard" }))
+    // The write refuses a value that can't be encoded, so it comes first.
+    const after = Effect.suspend(() => jsonOf(value))
+    yield* Effect.catch(
+      entry.handle.modify(key, () => value),
+      (error): Effect.Effect<never, StoreError | Refused> => {
+        const index = error.reason._tag === "NotUnique" ? own?.indexes[error.reason.index] : undefined
+        if (index === undefined) return error
+        return Effect.flatMap(after, (now) => new Refused({ error, path: changedIn(index, before, now) }))
+      }
+    )
+    return { entry, json: yield* after }
+  }).pipe(
+    (self) => Tx.versioned(self, { label: "edit in the dashboard" }),
+    Effect.map(({ value: { entry, json }, version }) =>
+      inFull(entry, edit.reveal === true ? json : entry.redact(json), version)
+    )
+  )
+
+/** Removes an entry, and returns whether there was one. With `version`, refuses an entry that has changed since. */
+export const removeEntry = (stored: StoredMap, id: string, version?: number): Read<boolean> =>
+  Effect.gen(function* () {
+    const found = version === undefined ? undefined : (yield* withEntry(stored, id)).found
+    if (found !== undefined && found.version !== version) return yield* changedSince(false, "removed. Look at it again")
+    return (yield* stored.handle.removeMany([yield* fromId<any>(stored.key!, id)])) > 0
+  }).pipe(Tx.transact)

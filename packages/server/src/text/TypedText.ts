@@ -28,15 +28,18 @@
 import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
-import { JsonCodec } from "@weft/domain/internal"
-import { converterOf, isOptional } from "./converters.ts"
+import { hasRedacted, JsonCodec } from "@weft/domain/internal"
+import { converterOf, isOptional, takesNull, takesText } from "./converters.ts"
+import { type Period, readPeriod } from "./dates.ts"
 import { decoderOf } from "./decoder.ts"
 import { tooDeep } from "./input.ts"
 import { hasLayer, jsonNodeOf, membersOf, someOf, typeTagOf } from "./layers.ts"
 import { Notation } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
+import { isInstant } from "./scalars.ts"
 
 export { isTimeZone } from "./dates.ts"
+export { firstIssueOf } from "./decoder.ts"
 export type { Conventions } from "./Notation.ts"
 export { argument, Cell, formField, parseJson, Readings } from "./input.ts"
 export { Notation, Refusal }
@@ -46,6 +49,8 @@ export interface Field {
   readonly name: string
   /** Whether every value has it. */
   readonly isRequired: boolean
+  /** What it may hold. */
+  readonly takes: () => { readonly null: boolean; readonly text: boolean; readonly secrets: boolean }
   /** Its own fields, if it is a struct. */
   readonly fields: () => ReadonlyArray<Field>
 }
@@ -74,6 +79,10 @@ const fieldsOf = (asts: ReadonlyArray<SchemaAST.AST>): ReadonlyArray<Field> => {
   return [...Map.groupBy(all, ({ name }) => String(name))].map(([name, same]) => ({
     name,
     isRequired: same.length === structs.length && !same.some(({ type }) => isOptional(type)),
+    takes: () => {
+      const some = (test: (ast: SchemaAST.AST) => boolean) => same.some(({ type }) => test(type))
+      return { null: some(takesNull), text: some(takesText), secrets: some(hasRedacted) }
+    },
     fields: () => fieldsOf(same.map(({ type }) => type))
   }))
 }
@@ -102,4 +111,17 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>, learns = false): Rea
     read,
     toJson
   }
+}
+
+/** Whether the values of a Schema are times, apart from `null`. */
+export const isTime = (schema: Schema.Codec<unknown, unknown>): boolean => isInstant(JsonCodec.of(schema).ast)
+
+/** Returns the times that a search means: all of a year, a month, a day, a minute or a second. */
+export const period = (text: string, timeZone = "UTC"): Period | Refusal =>
+  readPeriod(text.trim(), { notation: new Notation({ timeZone }), isObserving: false })
+
+/** `time` is in ISO 8601, or in milliseconds. */
+export const isWithin = ({ from, until }: Period, time: string | number): boolean => {
+  const millis = new Date(time).getTime()
+  return from <= millis && millis < until
 }

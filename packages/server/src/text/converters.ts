@@ -8,6 +8,7 @@ import * as SchemaAST from "effect/SchemaAST"
 import { acceptorOf } from "./decoder.ts"
 import { Cell, type Convert, isObject, LongNumber, parseJson, type Reading, readingOf, Readings } from "./input.ts"
 import { hasLayer, jsonNodeOf, layersOf, literalsOf, membersOf, someOf, typeTagKey, typeTagOf } from "./layers.ts"
+import { Notation } from "./Notation.ts"
 import { toNumber } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
 import { duration, isText, mismatch, scalarOf } from "./scalars.ts"
@@ -65,11 +66,21 @@ const isJsonText = (input: unknown): input is Cell => input instanceof Cell && /
 const isTypeTag = (input: unknown): input is Readonly<Record<string, unknown>> =>
   isObject(input) && typeof input[typeTagKey] === "string" && "value" in input && Object.keys(input).length === 2
 
-const takesText = memoize((ast: AST): boolean => {
+export const takesText = memoize((ast: AST): boolean => {
   const [json, some] = [jsonNodeOf(ast), someOf(ast)]
   if (some !== undefined) return takesText(some)
   return json._tag === "Union" ? membersOf(json).some(isText) : isText(ast)
 })
+
+/** Whether `null` is a value of its own, or `Option.none()`. The JSON of `undefined` may be `null`, too. */
+export const takesNull = (ast: AST): boolean => {
+  const json = jsonNodeOf(ast)
+  if (someOf(ast) !== undefined) return true
+  if (json._tag === "Union" && scalarOf(ast) === undefined) return membersOf(json).some(takesNull)
+  return layersOf(ast)[0]!.ast._tag !== "Undefined" && !(converterOf(ast)(null, plainReading) instanceof Refusal)
+}
+
+const plainReading: Reading = { notation: new Notation(), isObserving: false }
 
 /** A cell holds a value with parts as JSON. */
 const parsing =

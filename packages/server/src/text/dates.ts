@@ -11,9 +11,13 @@ interface Written {
   /** The date and time on the wall clock, as if in UTC. */
   readonly wallMillis: number
   readonly hasTime: boolean
+  /** The unit of its last digit: a day, a minute, a second or less. */
+  readonly unitMillis: number
   readonly offset: string | undefined
   readonly zone: string | undefined
 }
+
+const dayMillis = 86_400_000
 
 const yearFirst = /^(\d{4}|[+-]\d{6})([-/.])(\d\d?)\2(\d\d?)(?!\d)/
 const yearLast = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4})(?!\d)/
@@ -95,7 +99,10 @@ const parse = (text: string, reading: Reading): Written | Refusal => {
     return new Refusal("is not a time of day", { text })
   const wallMillis = midnight + millis
   if (Number.isNaN(new Date(wallMillis).getTime())) return notADate(text)
-  return { wallMillis, hasTime: time[1] !== undefined, offset, zone: time[7] }
+  const [, hours, , seconds, fraction = ""] = time
+  const unitMillis =
+    hours === undefined ? dayMillis : seconds === undefined ? 60_000 : 10 ** Math.max(0, 3 - fraction.length)
+  return { wallMillis, hasTime: hours !== undefined, unitMillis, offset, zone: time[7] }
 }
 
 const withoutZone = (text: string, example: string): Refusal =>
@@ -136,6 +143,31 @@ export const readInstant = (text: string, reading: Reading): number | Refusal =>
   if (zone === undefined) return withoutZone(text, "2025-01-31T14:30Z or 2025-01-31T14:30+01:00")
   const zoned = inZone(text, written, zone)
   return zoned instanceof Refusal ? zoned : zoned.epochMilliseconds
+}
+
+/** The times that a text names, in milliseconds since 1970. `until` is not among them. */
+export interface Period {
+  readonly from: number
+  readonly until: number
+}
+
+const yearOrMonth = /^(\d{4})(?:-(0[1-9]|1[0-2]))?$/
+
+/** Reads a year, a month, a day, a minute or a second, for a search. It is in the zone of the notation by default. */
+export const readPeriod = (text: string, reading: Reading): Period | Refusal => {
+  const [, year, month] = yearOrMonth.exec(text) ?? []
+  const written = parse(year === undefined ? text : `${year}-${month ?? "01"}-01`, reading)
+  if (written instanceof Refusal) return written
+  // Near the end of all dates, a period would have no end.
+  if (Math.abs(written.wallMillis) > 8.6e15) return notADate(text)
+  if (written.hasTime) {
+    const from = readInstant(text, reading)
+    return from instanceof Refusal ? from : { from, until: from + written.unitMillis }
+  }
+  const first = inZone(text, written, written.zone ?? reading.notation.given.timeZone ?? "UTC")
+  if (first instanceof Refusal) return first
+  const next = first.add(year === undefined ? { days: 1 } : { months: month === undefined ? 12 : 1 }).startOfDay()
+  return { from: first.epochMilliseconds, until: next.epochMilliseconds }
 }
 
 /** Returns the JSON of a `DateTime.Zoned`. */

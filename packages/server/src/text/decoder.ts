@@ -14,7 +14,10 @@ const format = SchemaIssue.makeFormatterStandardSchemaV1()
 
 const refusalOf = (cause: Cause.Cause<Schema.SchemaError>): Refusal => {
   const error = Option.getOrUndefined(Cause.findErrorOption(cause))
-  if (error === undefined) return new Refusal(`The Schema failed: ${String(Cause.squash(cause))}`)
+  return error === undefined ? new Refusal(`The Schema failed: ${String(Cause.squash(cause))}`) : firstIssueOf(error)
+}
+
+export const firstIssueOf = (error: Schema.SchemaError): Refusal => {
   const { message, path = [] } = format(error.issue).issues[0]!
   const steps = path.map((step) => (typeof step === "number" ? step : String(step)))
   return new Refusal(message, { path: steps, isMismatch: true })

@@ -5,7 +5,7 @@ import { JsonCodec } from "@weft/domain/internal"
 import { readInstant, readZoned } from "./dates.ts"
 import { readDuration } from "./durations.ts"
 import { Cell, type Convert, isObject, LongNumber, type Reading, readingOf } from "./input.ts"
-import { idOf, jsonNodeOf, type Layer, layersOf, literalsOf, representationOf } from "./layers.ts"
+import { idOf, jsonNodeOf, type Layer, layersOf, literalsOf, membersOf, representationOf } from "./layers.ts"
 import { readDecimal, toBigDecimal, toInteger, toNumber } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
 
@@ -199,6 +199,13 @@ const isUnion = ({ ast }: Layer): boolean => ast._tag === "Union"
 
 /** Whether any text is its own value. */
 export const isText = (ast: AST): boolean => scalarOf(ast) === string
+
+/** Whether its values are times, apart from `null`. */
+export const isInstant = (ast: AST): boolean => {
+  const [convert, json] = [scalarOf(ast), jsonNodeOf(ast)]
+  if (convert !== undefined || json._tag !== "Union") return convert === instant || convert === millis
+  return membersOf(json).every((member) => scalarOf(member) === nothing || isInstant(member))
+}
 
 /** Returns `undefined` for a node with parts. */
 export const scalarOf = (ast: AST): Convert | undefined => {

@@ -11,7 +11,7 @@ import { run } from "../support/served.ts"
 import { sales, sellInProcesses, ways } from "./contention.ts"
 
 it.each(Record.keys(ways).flatMap((way) => [1, 8].map((concurrency) => [way, concurrency] as const)))(
-  "each run of a %s counts once, with %i calls at a time",
+  "each run counts once: %s, with %i calls at a time",
   (way, concurrency) => {
     const backend = Layer.succeed(Backend, MemoryBackend.make())
     return run(
@@ -23,7 +23,10 @@ it.each(Record.keys(ways).flatMap((way) => [1, 8].map((concurrency) => [way, con
           row: statsOf(history, "transaction", (each) => each === name).rows[0]
         }))
         const { history, row } = yield* until(read, (found) => (found.row?.calls ?? 0) >= sales)
-        expect(row).toMatchObject({ calls: sales, attempts: runs, expectedErrors: 0 })
+        expect(row).toMatchObject({ calls: sales, expectedErrors: 0 })
+        // Now and then, an attempt ends before it reaches the code that counts.
+        expect(row!.attempts).toBeGreaterThanOrEqual(runs)
+        expect(row!.attempts).toBeLessThan(1.25 * runs)
         const hot = hotKeysOf(history, yield* InspectCollections.kinds)
         expect(hot[0]?.collection).toBe(runs > sales ? collection : undefined)
       }).pipe(Effect.provide(Store.layer(backend)))

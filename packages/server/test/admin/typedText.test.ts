@@ -104,3 +104,30 @@ it("commands read keys, values, tuples and the paths of locks by the same rule",
       expect((yield* weft("lock", "free", '["accounts",9007199254740993]')).errors).toContain("path")
     })
   ))
+
+it("`weft set` saves what was typed, or refuses", () =>
+  run(
+    Effect.gen(function* () {
+      const backend = Layer.succeed(Backend, MemoryBackend.make())
+      const inStore = Effect.provide(yield* Layer.build(Store.layer(backend)))
+      const command = runWeft({ WEFT_STORE: `weft://127.0.0.1:${yield* serve({}, backend)}` })
+      const set = (name: string, text: string) => Effect.promise(() => command("set", name, "1", text))
+      const balances = DMap.make("balances", { key: Schema.Int, value: Person.fields.balance })
+      const days = DMap.make("days", { key: Schema.Int, value: Person.fields.born })
+      const names = DMap.make("names", { key: Schema.Int, value: Person.fields.nickname })
+      yield* inStore(Effect.all([balances.set(1, ada.balance), days.set(1, ada.born), names.set(1, "A")]))
+      for (const [name, text, why] of [
+        ["balances", "", "it is empty"],
+        ["days", "1985-02-30", "not a day of the calendar"],
+        ["days", "03.04.1985", "ambiguous"],
+        ["days", "3", "not a date"],
+        ["days", "1985-03-04 10:00", "no time zone"]
+      ] as const)
+        expect((yield* set(name, text)).errors).toContain(why)
+      expect(yield* inStore(Effect.all([balances.values(), days.values()]))).toEqual([[ada.balance], [ada.born]])
+      yield* set("names", "null")
+      expect(yield* inStore(names.values())).toEqual([null])
+      yield* set("names", '"null"')
+      expect(yield* inStore(names.values())).toEqual(["null"])
+    })
+  ))

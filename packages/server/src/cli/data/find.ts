@@ -26,7 +26,7 @@ const stepsInIndex = Effect.fnUntraced(function* (map: OrderedMap, text: string,
       `The keys of the index ${JSON.stringify(index)} may come from Redacted fields. Nothing was read. Add --reveal, or leave out --index.`
     )
   const steps: Steps = (cursor) =>
-    Effect.map(pageIn(order, text, { cursor }), (page) => ({
+    Effect.map(pageIn(order, { text }, { cursor }), (page) => ({
       ...page,
       warning: page.warning ?? page.refusal,
       compared: 0,
@@ -99,7 +99,7 @@ export const find = Command.make(
     const { entry } = map
     const steps: Steps = Option.isSome(index)
       ? yield* stepsInIndex(map, text, index.value)
-      : (cursor) => searchStep(map, text, cursor)
+      : (cursor) => searchStep(map, { text }, cursor)
     const { flush, printed, unreadable, warnings } = yield* printMatches(map, steps, limit, json)
     for (const warning of warnings) yield* Console.error(warning)
     yield* Effect.andThen(flush, noteLimit(limit, printed))

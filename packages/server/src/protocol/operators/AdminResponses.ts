@@ -361,7 +361,9 @@ export const Row = Struct({
   /** A column for each field of its value, or the one column `value`. */
   fields: Schema.Record(Text, Json),
   /** Only of a message: the subscriptions whose handlers fail on it. */
-  failsIn: optional(List(Text))
+  failsIn: optional(List(Text)),
+  /** For `Admin.change`, if the row's value can change under its id. */
+  version: optional(Num)
 })
 export type Row = typeof Row.Type
 
@@ -400,16 +402,29 @@ export const SearchStep = Struct({
 })
 export type SearchStep = typeof SearchStep.Type
 
+/** A field that an entry has or may have. */
+export const EntryField = Struct({ name: Text, isOptional: Flag, isNullable: Flag, takesText: Flag, mayBeSecret: Flag })
+export type EntryField = typeof EntryField.Type
+
 /** One entry of a map, in full. */
 export const Entry = Struct({
   value: Json,
   version: Num,
   /** The fields whose numbers are times. */
   timeFields: List(Text),
+  fields: optional(List(EntryField)),
+  /** Whether its Schema has `Redacted` parts. */
+  mayHaveSecrets: optional(Flag),
   /** Why the caller can't edit it. */
   readOnly: optional(Text)
 })
 export type Entry = typeof Entry.Type
+
+/** The entry as it was saved, or why the part of the value at `path` was refused. */
+export const EditOutcome = Schema.Union([
+  Struct({ saved: Entry }),
+  Struct({ refusal: Text, path: List(Schema.Union([Text, Num])) })
+])
 
 /** The editor shows a string without quotes, unless a browser would lose its carriage returns. All else is JSON. */
 export const isShownPlain = (field: unknown): field is string => typeof field === "string" && !field.includes("\r")

@@ -100,6 +100,8 @@ const bulk = {
   bulkId: Schema.optional(Schema.String.check(Schema.isMaxLength(100))),
   seenAt: Schema.optional(Responses.Moment)
 }
+/** The zone of the days that a search names, and of its times without one. Default: UTC. */
+const timeZone = Schema.optional(Schema.String)
 const jobSelection = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), reveal }
 
 export class AdminRpcs extends RpcGroup.make(
@@ -181,12 +183,12 @@ export class AdminRpcs extends RpcGroup.make(
    */
   rpcWithPayload(
     "Admin.searchEntries",
-    { collection, text: Schema.NonEmptyString, cursor, reveal },
+    { collection, text: Schema.NonEmptyString, timeZone, cursor, reveal },
     Responses.SearchStep
   ),
   /**
    * A page of rows of one section of a collection, such as its dead letters. The entries of a map are sorted by `by`,
-   * or by their keys. `search` is a prefix of the key or index key.
+   * or by their keys. `search` is the beginning of a key or index key (`admin/keySearch.ts`).
    */
   rpcWithPayload(
     "Admin.rows",
@@ -195,6 +197,7 @@ export class AdminRpcs extends RpcGroup.make(
       section: Schema.String,
       cursor,
       search: Schema.optional(Schema.String),
+      timeZone,
       by: Schema.optional(Responses.By),
       reverse: Schema.optional(Schema.Boolean),
       reveal
@@ -207,10 +210,10 @@ export class AdminRpcs extends RpcGroup.make(
     { collection, section: Schema.String, cursor, search: Schema.optional(Schema.String), id, reveal },
     Schema.NullOr(Responses.Row)
   ),
-  /** Returns whether there was such a row. */
+  /** Returns whether there was such a row. With the `version` of a `Row` or an `Entry`, refuses one that has changed. */
   rpcWithPayload(
     "Admin.change",
-    { collection, section: Schema.String, id, action: Responses.RowAction },
+    { collection, section: Schema.String, id, action: Responses.RowAction, version: Schema.optional(Schema.Number) },
     Schema.Boolean
   ),
   /** Ends the backoffs of a queue or a tuple space, and returns their number. */
@@ -220,6 +223,9 @@ export class AdminRpcs extends RpcGroup.make(
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a
    * redaction marker in place of a secret, or if `version` is outdated. The new value is `value`, or else the JSON in
    * `text`, or else the stored value with the typed `fields`. All three are read by the rule for typed text.
+   * Beside `fields`, the `exact` ones get just this string or `null`, and the `absent` ones are removed.
+   *
+   * `withOutcome` returns the saved entry, and a refusal of its value in place of the error.
    */
   rpcWithPayload(
     "Admin.edit",
@@ -229,9 +235,13 @@ export class AdminRpcs extends RpcGroup.make(
       version: Schema.Number,
       value: Schema.optionalKey(Schema.Json),
       text: Schema.optionalKey(Schema.String),
-      fields: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String])))
+      fields: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String]))),
+      exact: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.NullOr(Schema.String)]))),
+      absent: Schema.optionalKey(Schema.Array(Schema.String)),
+      withOutcome: Schema.optionalKey(Schema.Boolean),
+      reveal
     },
-    Schema.Void
+    Schema.UndefinedOr(Responses.EditOutcome)
   ),
   rpcWithPayload("Admin.subscriptions", { collection }, Schema.Array(Responses.Subscription)),
 
