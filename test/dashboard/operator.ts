@@ -33,7 +33,7 @@ export const files: Stores = {
 
 const starter =
   ({ address, open = Backends.layer }: Stores, openTab: OpenTab) =>
-  async (options: Dashboard.Options = { allowAnyone: true }) => {
+  async (options: Dashboard.Options = { allowAnyone: true }, browser?: Parameters<OpenTab>[0]) => {
     const store = address()
     /** Starts a process of the application, with its own connection. It ends with the test. */
     const process = (name: string) => {
@@ -51,10 +51,10 @@ const starter =
     onTestFinished(() => server.dispose())
     const { address: bound } = await server.runPromise(HttpServer)
     const url = `http://127.0.0.1:${"port" in bound ? bound.port : 0}/weft`
-    const person = await openTab()
+    const person = await openTab(browser)
     /** Shows a view, such as `jobs?queue=mails`. */
     const visit = (view: string) => person.tab.goto(`${url}/#${view}`)
-    return { ...person, service: process("billing on web-1"), process, url, visit }
+    return { ...person, service: process("billing on web-1"), process, backend: open(store), url, visit }
   }
 
 export type Start = ReturnType<typeof starter>

@@ -23,10 +23,13 @@ const useDetails = (collections: ReadonlyArray<Collection>, tabs = Infinity): Re
   const names = collections
     .filter(({ isOnlyName, sections }) => isOnlyName === true || sections.slice(0, tabs).some(({ hasMore }) => hasMore))
     .map(({ name }) => name)
-  const { value } = usePoll(names, (admin) =>
+  const { problem, value } = usePoll(names, (admin) =>
     names.length === 0 ? Effect.succeed([]) : admin["Admin.collections"]({ names })
   )
-  return collections.map((each) => value?.find(({ name }) => name === each.name) ?? each)
+  return collections.map((each) => {
+    const found = value?.find(({ name }) => name === each.name) ?? each
+    return { ...found, problem: (names.includes(each.name) ? problem : undefined) ?? found.problem }
+  })
 }
 
 export const Collections = ({ collections, params }: Pick<Status, "collections"> & { readonly params?: Params }) => (

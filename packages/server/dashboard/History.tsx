@@ -1,8 +1,8 @@
 /** Shows what all processes have reported: plots for up to a week, and the columns of a table with their figures. */
 import { type Stats, type NameStats, Span, type WorkKind } from "../src/protocol/operators/ReportResponses.ts"
-import { usePoll } from "./client.ts"
+import { type CallResult, usePoll } from "./client.ts"
 import { shortNumber, time } from "./format.ts"
-import { type Column, When } from "./parts.tsx"
+import { Alert, type Column, When } from "./parts.tsx"
 import { type Line, Plot, Sparkline } from "./Plot.tsx"
 import { link, type Params, type View } from "./route.ts"
 
@@ -15,15 +15,17 @@ const spans: Record<Span, { readonly title: string; readonly step: string }> = {
 
 export const spanOf = (params: Params): Span => Span.literals.find((span) => span === params.span) ?? "hour"
 
-export const useStats = (kind: WorkKind, params: Params, name?: string, job?: string): Stats | undefined => {
+export const useStats = (kind: WorkKind, params: Params, name?: string, job?: string): CallResult<Stats> => {
   const question = { span: spanOf(params), kind, name, job }
-  return usePoll(question, (admin) => admin["Admin.stats"](question)).value
+  return usePoll(question, (admin) => admin["Admin.stats"](question))
 }
 
 interface Props {
   readonly view: View
   readonly params: Params
   readonly stats: Stats | undefined
+  /** Why `stats` are missing or outdated. */
+  readonly problem?: string | undefined
 }
 
 export const Spans = ({ params, view }: Omit<Props, "stats">) => (
@@ -65,6 +67,7 @@ export const CallsPlot = ({ lines, what, ...props }: Props & { what: string; lin
     >
       <Spans {...props} />
       <Began {...props} />
+      <Alert>{props.problem}</Alert>
     </Plot>
   )
 }

@@ -36,7 +36,8 @@ interface SearchFormProps {
 const SearchForm = ({ here, onType, typed }: SearchFormProps) => {
   const submit = (event: Event) => {
     event.preventDefault()
-    const given = Object.fromEntries(fields.map(([name]) => [name, typed[name]]))
+    const given = Object.fromEntries(fields.map(([name]) => [name, typed[name]?.trim() || undefined]))
+    onType(searchIn(given))
     go(link("jobs", { ...here, ...given, cursor: undefined }))
   }
   return (

@@ -86,14 +86,14 @@ export const Queues = ({
 }
 
 const AllQueues = ({ params, queues }: Pick<Status, "queues"> & { readonly params: Params }) => {
-  const stats = useStats("queue", params)
+  const { problem, value: stats } = useStats("queue", params)
   return (
     <>
       <Heading title="Jobs" />
       <Card>
         <Queues queues={queues} stats={stats} params={params} />
       </Card>
-      <RunsPlot view="jobs" params={params} stats={stats} />
+      <RunsPlot view="jobs" params={params} stats={stats} problem={problem} />
     </>
   )
 }
@@ -141,7 +141,7 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
   const [first] = useState<JobList>(counts.dead > 0 ? "dead" : queue.failing > 0 ? "failing" : "waiting")
   const state = [...JobList.literals, "schedules" as const].find((each) => each === params.state) ?? first
   const here = { ...params, state, job: undefined }
-  const stats = useStats("queue", params, name, params.name)
+  const { problem, value: stats } = useStats("queue", params, name, params.name)
   const tab = (list: JobList | "schedules") => ({
     title: list === "schedules" ? list : labelOf(list),
     to: link("jobs", { ...here, state: list, cursor: undefined }),
@@ -157,7 +157,7 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
       <Heading title={name} note={<Controls queue={queue} />}>
         {mayWrite && <PauseButton queue={queue} />}
       </Heading>
-      <RunsPlot view="jobs" params={here} stats={stats} />
+      <RunsPlot view="jobs" params={here} stats={stats} problem={problem} />
       <Card>
         <Tabs tabs={[...tabs, tab("schedules")]} />
         {state === "schedules" ? (

@@ -35,42 +35,56 @@ export const Load = () => {
 const Stats = ({ history }: { readonly history: History }) => {
   const now = history.at(-1)!
   const times = history.slice(1).map(({ atMillis }) => atMillis / 1000)
-  // Also those of other processes, for which the store's own number counts.
   const commits = rateOf(history, (state) => state.commits)
   const reads = rateOf(history, ({ load }) => load.reads)
   const conflicts = rateOf(history, ({ load }) => load.conflicts)
   const latency = (part: "p50" | "p99") => history.slice(1).map(({ load }) => load.commitMillis?.[part] ?? null)
   return (
     <>
-      <dl class="tiles">
-        <Tile name="Commits" value={`${shortNumber(commits.at(-1) ?? 0)} /s`} />
-        <Tile name="Reads" value={`${shortNumber(reads.at(-1) ?? 0)} /s`} />
-        <Tile name="Conflicts" value={`${shortNumber(conflicts.at(-1) ?? 0)} /s`} />
-        <Tile name="Connections" value={shortNumber(now.load.connections)} />
-        <Tile name="Memory" value={bytes(now.memoryBytes)} />
-        <Tile name="Uptime" value={duration(now.upMillis)} />
-      </dl>
-      <div class="columns">
+      <section class="scope" aria-label="All processes">
+        <h2>All processes</h2>
+        <dl class="tiles">
+          <Tile name="Commits" value={`${shortNumber(commits.at(-1) ?? 0)} /s`} />
+        </dl>
         <Plot
-          title="Operations per second"
+          title="Commits per second"
           unit=""
           times={times}
-          lines={[
-            { label: "commits", color: "--line-1", values: commits },
-            { label: "reads", color: "--line-2", values: reads },
-            { label: "conflicts", color: "--line-3", values: conflicts }
-          ]}
+          lines={[{ label: "commits", color: "--line-1", values: commits }]}
         />
-        <Plot
-          title="Commit latency"
-          unit="ms"
-          times={times}
-          lines={[
-            { label: "median", color: "--line-1", values: latency("p50") },
-            { label: "p99", color: "--line-3", values: latency("p99") }
-          ]}
-        />
-      </div>
+      </section>
+      <section class="scope" aria-label="This server">
+        <h2>
+          This server <span class="muted">and its clients, without the processes that open the store themselves</span>
+        </h2>
+        <dl class="tiles">
+          <Tile name="Reads" value={`${shortNumber(reads.at(-1) ?? 0)} /s`} />
+          <Tile name="Conflicts" value={`${shortNumber(conflicts.at(-1) ?? 0)} /s`} />
+          <Tile name="Connections" value={shortNumber(now.load.connections)} />
+          <Tile name="Memory" value={bytes(now.memoryBytes)} />
+          <Tile name="Uptime" value={duration(now.upMillis)} />
+        </dl>
+        <div class="columns">
+          <Plot
+            title="Reads and conflicts per second"
+            unit=""
+            times={times}
+            lines={[
+              { label: "reads", color: "--line-2", values: reads },
+              { label: "conflicts", color: "--line-3", values: conflicts }
+            ]}
+          />
+          <Plot
+            title="Commit latency"
+            unit="ms"
+            times={times}
+            lines={[
+              { label: "median", color: "--line-1", values: latency("p50") },
+              { label: "p99", color: "--line-3", values: latency("p99") }
+            ]}
+          />
+        </div>
+      </section>
       {now.cluster !== undefined && <Members cluster={now.cluster} />}
     </>
   )

@@ -1,6 +1,7 @@
 /** The entries of a map: in the order of their keys or of an index, or those that a search finds. */
 import { useEffect, useRef, useState } from "preact/hooks"
 import type { By, Rows, Section } from "../src/protocol/operators/AdminResponses.ts"
+import { timeZone } from "./format.ts"
 import { MapSearch } from "./MapSearch.tsx"
 import { Alert } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
@@ -87,8 +88,10 @@ const OrderChoice = ({ here, indexes }: Controls) => {
   )
 }
 
-const whyEmpty = ({ needsSecrets }: Rows, { search }: Params, by: By): string => {
+const whyEmpty = ({ needsSecrets, next, warning }: Rows, { search }: Params, by: By): string => {
   if (needsSecrets === true) return "The keys of this index may come from Redacted fields. Show the secrets to use it."
+  if (next !== undefined) return "No match on this page. The search goes on with the next one."
+  if (search !== undefined && warning !== undefined) return "Nothing found."
   if (search !== undefined) return `Nothing starts with “${search}”. Search is case-sensitive.`
   return by === "key" ? "Nothing here." : "No entry has a key in this index."
 }
@@ -109,7 +112,7 @@ const Listed = ({
   const { cursor, search } = here
   const by = byOf(search === undefined ? here.order : here.by)
   const question = { collection, section: section.name, cursor, search, by, reverse: here.reverse !== undefined }
-  const result = useValues(question, (admin, asked) => admin["Admin.rows"](asked))
+  const result = useValues(question, (admin, asked) => admin["Admin.rows"]({ ...asked, timeZone }))
   const names = result.value?.indexes
   useEffect(() => void (names && onIndexes(names)), [JSON.stringify(names)])
   return (

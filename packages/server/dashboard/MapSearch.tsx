@@ -5,7 +5,7 @@
 import { useEffect, useState } from "preact/hooks"
 import { pageRows, type Row, type SearchStep } from "../src/protocol/operators/AdminResponses.ts"
 import { askOnce, useChanges } from "./client.ts"
-import { count } from "./format.ts"
+import { count, timeZone } from "./format.ts"
 import { Alert } from "./parts.tsx"
 import type { Params } from "./route.ts"
 import { EntryTable } from "./rows.tsx"
@@ -65,7 +65,7 @@ const useSteps = ({ collection, onIndexes, text }: Props, reveal: boolean) => {
   useEffect(() => {
     if (state !== "running") return undefined
     const asking = new AbortController()
-    const question = { collection, text, cursor, reveal }
+    const question = { collection, text, timeZone, cursor, reveal }
     void askOnce((admin) => admin["Admin.searchEntries"](question), asking.signal).then(({ problem, value }) => {
       if (asking.signal.aborted) return
       if (value !== undefined) onIndexes(value.indexes)

@@ -31,7 +31,7 @@ export const Named = <A extends { readonly name: string }>({ all, children, para
       </>
     )
   }
-  const found = all.filter(({ name }) => name.toLowerCase().includes(params.search?.toLowerCase() ?? ""))
+  const found = all.filter(({ name }) => name.toLowerCase().includes(params.search?.trim().toLowerCase() ?? ""))
   const from = Number(params.cursor) || 0
   const to = (more: Params) => link(view, { ...params, cursor: undefined, ...more })
   return (

@@ -40,14 +40,14 @@ const Problems = ({ status }: { readonly status: Status }) => {
 }
 
 export const Overview = ({ params, status }: { readonly status: Status; readonly params: Params }) => {
-  const stats = useStats("queue", params)
+  const { problem, value: stats } = useStats("queue", params)
   return (
     <>
       <Heading title="Overview" />
       <Problems status={status} />
       {status.queues.length > 0 && (
         <>
-          <RunsPlot view="overview" params={params} stats={stats} />
+          <RunsPlot view="overview" params={params} stats={stats} problem={problem} />
           <Card title="Queues">
             <Queues queues={status.queues} stats={stats} />
           </Card>

@@ -26,7 +26,9 @@ export const RowButtons = ({ collection, row, section }: Place & { readonly row:
         key={action}
         target={row.id}
         confirm={action === "remove" ? `Remove ${nameOf(row)} permanently?` : undefined}
-        run={(admin) => admin["Admin.change"]({ collection, section: section.name, id: row.id, action })}
+        run={(admin) =>
+          admin["Admin.change"]({ collection, section: section.name, id: row.id, action, version: row.version })
+        }
         done={(wasThere) =>
           wasThere
             ? `${action === "retry" ? "Requeued" : "Removed"} ${nameOf(row)}.`

@@ -5,7 +5,7 @@
 import type { NameStats } from "../src/protocol/operators/ReportResponses.ts"
 import { count } from "./format.ts"
 import { CallsPlot, figureColumns, timesOf, useStats } from "./History.tsx"
-import { Card, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"
+import { Alert, Card, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"
 import { Plot } from "./Plot.tsx"
 import { link, type Params } from "./route.ts"
 
@@ -56,9 +56,10 @@ const One = ({ row }: { readonly row: NameStats | undefined }) =>
 
 /** While such a snapshot is open, its process follows all changes of the store, and keeps what they replace. */
 const LongSnapshots = ({ params }: { readonly params: Params }) => {
-  const rows = useStats("snapshot", params, params.name)?.rows ?? []
-  return rows.length === 0 ? null : (
+  const { problem, value: { rows = [] } = {} } = useStats("snapshot", params, params.name)
+  return rows.length === 0 && problem === undefined ? null : (
     <Card title="Snapshots of a second or more">
+      <Alert>{problem}</Alert>
       <Table
         rows={rows}
         columns={[
@@ -78,9 +79,10 @@ const LongSnapshots = ({ params }: { readonly params: Params }) => {
 
 /** Processes take turns on a key for which they would otherwise keep conflicting. */
 const Turns = ({ params }: { readonly params: Params }) => {
-  const rows = useStats("turn", params, params.name)?.rows ?? []
-  return rows.length === 0 ? null : (
+  const { problem, value: { rows = [] } = {} } = useStats("turn", params, params.name)
+  return rows.length === 0 && problem === undefined ? null : (
     <Card title="Waits for a turn on hot keys">
+      <Alert>{problem}</Alert>
       <Table
         rows={rows}
         columns={[
@@ -97,7 +99,8 @@ const Turns = ({ params }: { readonly params: Params }) => {
 }
 
 export const Transactions = ({ params }: { readonly params: Params }) => {
-  const stats = useStats("transaction", params, params.name)
+  const { problem, value: stats } = useStats("transaction", params, params.name)
+  const isMissing = stats === undefined && problem !== undefined
   const { calls = [], conflicts = [], errors = [], p50 = [], p99 = [] } = stats ?? {}
   return (
     <>
@@ -112,33 +115,40 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           view="transactions"
           params={params}
           stats={stats}
+          problem={problem}
           lines={[
             { label: "calls", color: "--line-1", values: calls },
-            { label: "conflicts", color: "--line-2", values: conflicts },
+            { label: "lost attempts", color: "--line-2", values: conflicts },
             { label: "failures", color: "--line-3", values: errors }
           ]}
         />
-        <Plot
-          title="Call latency"
-          unit="ms"
-          times={timesOf(stats)}
-          lines={[
-            { label: "p50", color: "--line-1", values: p50 },
-            { label: "p99", color: "--line-3", values: p99 }
-          ]}
-        />
-      </div>
-      <Card>
-        {stats === undefined ? (
-          <Empty>Loading…</Empty>
-        ) : params.name === undefined ? (
-          <All params={params} rows={stats.rows} />
-        ) : (
-          <One row={stats.rows[0]} />
+        {!isMissing && (
+          <Plot
+            title="Call latency"
+            unit="ms"
+            times={timesOf(stats)}
+            lines={[
+              { label: "p50", color: "--line-1", values: p50 },
+              { label: "p99", color: "--line-3", values: p99 }
+            ]}
+          />
         )}
-      </Card>
-      <Turns params={params} />
-      <LongSnapshots params={params} />
+      </div>
+      {!isMissing && (
+        <>
+          <Card>
+            {stats === undefined ? (
+              <Empty>Loading…</Empty>
+            ) : params.name === undefined ? (
+              <All params={params} rows={stats.rows} />
+            ) : (
+              <One row={stats.rows[0]} />
+            )}
+          </Card>
+          <Turns params={params} />
+          <LongSnapshots params={params} />
+        </>
+      )}
     </>
   )
 }

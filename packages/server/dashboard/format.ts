@@ -67,7 +67,7 @@ const isoTime = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z$/
 export const isTime = (json: unknown): json is string =>
   typeof json === "string" && isoTime.test(json) && !Number.isNaN(Date.parse(json))
 
-const dots = "••••••••"
+export const dots = "••••••••"
 
 /** A value as JSON on several lines, with dots for each hidden secret. */
 export const indented = (json: unknown): string =>
@@ -129,3 +129,6 @@ export const quoted = (whole: string): string => {
   const name = shortIds(whole)
   return `“${name.length > maxQuoted ? `${name.slice(0, maxQuoted)}…` : name}”`
 }
+
+/** The zone in which the dashboard shows times, and in which a search means them. */
+export const { timeZone } = new Intl.DateTimeFormat().resolvedOptions()

@@ -178,7 +178,12 @@ export const Panel = ({ back, children, title }: Children & { readonly title: st
     <dialog
       ref={dialog}
       aria-label={title}
-      onCancel={() => go(back)}
+      onCancel={(event) => {
+        event.preventDefault()
+        if (event.target === dialog.current) go(back)
+      }}
+      // The address decides whether the panel is open, but a second Escape closes it in any case.
+      onClose={() => dialog.current?.isConnected && dialog.current.showModal()}
       // The second half of a double click on a row must not close its panel.
       onMouseDown={({ detail, target }) => target === dialog.current && detail < 2 && go(back)}
     >

@@ -1,5 +1,5 @@
 /** The URL says all that it shows, so every view can be shared: `#jobs?queue=mails&state=dead`. */
-import { useEffect, useState } from "preact/hooks"
+import { useEffect, useLayoutEffect, useState } from "preact/hooks"
 
 export type View =
   | "overview"
@@ -46,12 +46,29 @@ const read = (): { readonly view: string; readonly params: Params } => {
   return { view: view || "overview", params: Object.fromEntries(new URLSearchParams(query)) }
 }
 
+/** What a person must confirm before the address changes. */
+let leaveQuestion: string | undefined
+
+/** While there is a `question`, the page asks it before it shows anything else, reloads or closes. */
+export const useLeaveQuestion = (question: string | undefined): void =>
+  useLayoutEffect(() => {
+    if (question === undefined) return undefined
+    const ask = (event: Event) => event.preventDefault()
+    leaveQuestion = question
+    addEventListener("beforeunload", ask)
+    return () => {
+      leaveQuestion = undefined
+      removeEventListener("beforeunload", ask)
+    }
+  }, [question])
+
 export const useRoute = () => {
   const [route, setRoute] = useState(read)
   useEffect(() => {
-    const moved = () => setRoute(read())
+    const moved = ({ oldURL }: HashChangeEvent) =>
+      leaveQuestion === undefined || confirm(leaveQuestion) ? setRoute(read()) : history.pushState(null, "", oldURL)
     addEventListener("hashchange", moved)
-    moved()
+    setRoute(read())
     return () => removeEventListener("hashchange", moved)
   }, [])
   return route

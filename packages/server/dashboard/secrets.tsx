@@ -7,9 +7,11 @@ import { hasMask } from "@weft/domain/core/values/Secrets"
 import { type CallResult, type Call, usePoll } from "./client.ts"
 import { Loaded } from "./parts.tsx"
 
-interface WithSecrets<A> extends CallResult<A> {
+export interface WithSecrets<A> extends CallResult<A> {
   /** Whether `value` has its secrets. */
   readonly isRevealed: boolean
+  /** Whether `value` is missing, because the response without secrets has yet to come. */
+  readonly isHiding: boolean
   readonly toggle: () => void
 }
 
@@ -30,8 +32,11 @@ export const useValues = <Q extends object, A>(
     timeout,
     reveal
   )
-  const isRevealed = value?.reveal === true
-  return { problem, value: value?.found, isRevealed, toggle: () => setRevealed(isRevealed ? undefined : subject) }
+  // Hiding must not wait for a server that is slow or gone.
+  const isHiding = value?.reveal === true && !reveal
+  const isRevealed = value?.reveal === true && reveal
+  const toggle = () => setRevealed(isRevealed ? undefined : subject)
+  return { problem, value: isHiding ? undefined : value?.found, isRevealed, isHiding, toggle }
 }
 
 export const SecretsButton = ({
@@ -58,7 +63,7 @@ export const Values = <A,>({
   needsSecrets?: boolean | undefined
 }) => (
   <>
-    {(result.isRevealed || needsSecrets || hasMask(result.value)) && (
+    {(result.isRevealed || result.isHiding || needsSecrets || hasMask(result.value)) && (
       <SecretsButton isRevealed={result.isRevealed} toggle={result.toggle}>
         Redacted fields are {result.isRevealed ? "shown" : "hidden"}.
       </SecretsButton>
