@@ -124,11 +124,11 @@ interface ButtonsProps {
   readonly question: Question
   /** Says in words which jobs the buttons change. */
   readonly jobs: string
-  readonly seenAt: Jobs["seenAt"]
+  readonly shown: Jobs
   readonly disabled: boolean
 }
 
-const Buttons = ({ disabled, jobs, question, queue, seenAt }: ButtonsProps) => (
+const Buttons = ({ disabled, jobs, question, queue, shown: { found, seenAt, size } }: ButtonsProps) => (
   <span class="buttons">
     {actionsOf(question.list).map((action) => {
       const { list, search } = question
@@ -139,7 +139,8 @@ const Buttons = ({ disabled, jobs, question, queue, seenAt }: ButtonsProps) => (
       const done = (n: number) => {
         if (n === 0) return unchanged("No job is in that state any more, or all are schedules.")
         if (list === "active") return askedToStop(some(n, "job"))
-        const text = `${past} ${some(n, "job")}.`
+        const isFewer = n < (terms.length === 0 ? size! : (found?.count ?? 0))
+        const text = `${past} ${some(n, "job")}.${isFewer ? " The others have changed meanwhile, or are schedules." : ""}`
         return action === "retry" ? madeReady(queue, text) : text
       }
       return (
@@ -200,7 +201,7 @@ export const FoundJobs = ({
                     queue={queue}
                     jobs={inWords(found)}
                     question={question}
-                    seenAt={found.seenAt}
+                    shown={found}
                     disabled={!isSubmitted}
                   />
                 )}

@@ -30,9 +30,7 @@ export const RowButtons = ({ collection, row, section }: Place & { readonly row:
           admin["Admin.change"]({ collection, section: section.name, id: row.id, action, version: row.version })
         }
         done={(wasThere) =>
-          wasThere
-            ? `${action === "retry" ? "Requeued" : "Removed"} ${nameOf(row)}.`
-            : unchanged("It was already gone.")
+          !wasThere ? unchanged("It was already gone.") : action === "retry" ? "Requeued." : "Removed."
         }
       >
         {action === "retry" ? "Retry" : "Remove"}
@@ -54,7 +52,7 @@ const Details = ({ isListed, row, ...place }: Place & { readonly row: Row; reado
       )}
       {error !== undefined && [
         <h3 key="title">Last error</h3>,
-        <pre key="error" class="stack">
+        <pre key="error" class="bad">
           {text(error)}
         </pre>
       ]}

@@ -10,10 +10,10 @@ const columnsIn = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): Readonl
     const valueIn = (row: Row) => (Object.hasOwn(row[group], title) ? row[group][title] : undefined)
     const isNumber = title !== "key" && rows.every((row) => ["number", "undefined"].includes(typeof valueIn(row)))
     if (group === "cells" && title === "error")
-      return { title, class: "wide error", cell: (row) => <span class="bad">{text(valueIn(row))}</span> }
+      return { title, class: "wide error stored", cell: (row) => <span class="bad">{text(valueIn(row))}</span> }
     return {
       title,
-      class: isNumber ? "number stored" : "value stored",
+      class: `${isNumber ? "number" : "value"} stored${group === "cells" && title === "deliveries" ? " extra" : ""}`,
       cell: (row) => {
         const value = valueIn(row)
         return isTime(value) ? (
@@ -25,10 +25,12 @@ const columnsIn = (rows: ReadonlyArray<Row>, group: "cells" | "fields"): Readonl
     }
   })
 
-export const columnsOf = (rows: ReadonlyArray<Row>): ReadonlyArray<Column<Row>> => [
-  ...columnsIn(rows, "cells"),
-  ...columnsIn(rows, "fields")
-]
+export const columnsOf = (rows: ReadonlyArray<Row>): ReadonlyArray<Column<Row>> => {
+  const [cells, fields] = [columnsIn(rows, "cells"), columnsIn(rows, "fields")]
+  // An item has no key, so people know it by its value. An error must not push all of that off a phone's screen.
+  const leading = cells.some(({ title }) => title === "error") ? 1 : 0
+  return [...fields.slice(0, leading), ...cells, ...fields.slice(leading)]
+}
 
 /** Entries of a map. Each leads to its panel. */
 export const EntryTable = ({

@@ -160,13 +160,16 @@ const jobHandlers = (
     "Admin.changeQueue": ({ action, queue }: Payload<"Admin.changeQueue">) =>
       Effect.flatMap(open(queue, "write"), ({ handle }) => Effect.asVoid(handle[action])),
     "Admin.changeJobs": ({ action, list, queue, reveal, search, ...request }: Payload<"Admin.changeJobs">) =>
-      Effect.gen(function* () {
-        const found = yield* open(queue, "write")
-        const filter = yield* filterOf(found, { list, search })
-        return yield* bulk.run(request, (report) =>
-          found.handle[`${action}All`](filter, { onProgress: ({ changed }) => Effect.sync(() => report(changed)) })
-        )
-      }).pipe(revealIf(reveal))
+      bulk.run(
+        request,
+        Effect.fnUntraced(function* (report) {
+          const found = yield* open(queue, "write")
+          const filter = yield* filterOf(found, { list, search })
+          return yield* found.handle[`${action}All`](filter, {
+            onProgress: ({ changed }) => Effect.sync(() => report(changed))
+          })
+        }, revealIf(reveal))
+      )
   }
 }
 
@@ -194,12 +197,16 @@ const workflowHandlers = (
     return (yield* hasStartedAt(found, id, startedMillis)) && (yield* changeExecution(found, id, action, request))
   }),
   "Admin.resumeFailed": ({ queue, ...request }: Payload<"Admin.resumeFailed">) =>
-    Effect.flatMap(open(queue, "write"), (found) =>
-      bulk.run(request, () => Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed))
+    bulk.run(request, () =>
+      Effect.flatMap(open(queue, "write"), (found) =>
+        Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed)
+      )
     ),
   "Admin.interruptKey": ({ key, queue, ...request }: Payload<"Admin.interruptKey">) =>
-    Effect.flatMap(open(queue, "write"), (found) =>
-      bulk.run(request, () => Effect.map(Workflows.interruptKey(found, key), (ids) => ids.length))
+    bulk.run(request, () =>
+      Effect.flatMap(open(queue, "write"), (found) =>
+        Effect.map(Workflows.interruptKey(found, key), (ids) => ids.length)
+      )
     )
 })
 
@@ -231,11 +238,15 @@ const sectionChanges = (shared: Shared, bulk: BulkRuns, viewer: Read<Viewer>) =>
       change?.(id, version) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
     )
   }),
-  "Admin.retryDelayed": Effect.fnUntraced(function* ({ collection, ...request }: Payload<"Admin.retryDelayed">) {
-    // Only queues and tuple spaces have this section.
-    const { retryDelayed } = yield* sectionOf(shared, yield* viewer, { collection, section: "delayed" }, "write")
-    return yield* bulk.run(request, () => retryDelayed!)
-  })
+  "Admin.retryDelayed": ({ collection, ...request }: Payload<"Admin.retryDelayed">) =>
+    bulk.run(
+      request,
+      Effect.fnUntraced(function* () {
+        // Only queues and tuple spaces have this section.
+        const { retryDelayed } = yield* sectionOf(shared, yield* viewer, { collection, section: "delayed" }, "write")
+        return yield* retryDelayed!
+      })
+    )
 })
 
 interface Settings {
