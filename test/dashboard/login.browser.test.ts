@@ -63,15 +63,16 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
     onTestFinished(() => context.close())
     context.setDefaultTimeout(hangMillis)
     const page = await context.newPage()
+    // The tab stays on the form, because the dashboard would reload itself.
     await page.goto(url)
-    await submit(page, "secret")
-    await page.getByText("Nothing is wrong").waitFor()
+    const post = (path: string) => context.request.post(`${url}/${path}`, { form: { token: "secret" } })
+    await post("login")
     const [cookie] = await context.cookies()
     await page.evaluate(`new Promise((onopen) => {
       window.socket = Object.assign(new WebSocket("${url.replace("http", "ws")}/rpc"), { onopen })
     })`)
 
-    await context.request.post(`${url}/${action}`, { form: { token: "secret" } })
+    await post(action)
     await expect.poll(() => page.evaluate("socket.readyState === WebSocket.CLOSED"), { timeout: hangMillis }).toBe(true)
     const copy = await fetch(`${url}/rpc`, { method: "POST", headers: { cookie: `${cookie!.name}=${cookie!.value}` } })
     expect(copy.status).toBe(401)
