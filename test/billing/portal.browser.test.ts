@@ -125,8 +125,9 @@ inPortal("the customers' page in Chromium", ({ leadTo, line, open, run, serve, s
 
     await page.getByText("Send me a link").click()
     const link = /mail to bob@example.com: Log in at \S+(\/login\?token=[\w.-]+)\s/
-    await expect.poll(servers[0].log, polling).toMatch(link)
-    await page.goto(site() + link.exec(servers[0].log())![1])
+    const log = () => servers.map((server) => server.log()).join("\n")
+    await expect.poll(log, polling).toMatch(link)
+    await page.goto(site() + link.exec(log())![1])
     await page.getByRole("button", { name: "Log in" }).click()
     await untilListMatchesStore(page, bob, Infinity)
     const found = await intrude()
