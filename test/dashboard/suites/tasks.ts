@@ -112,7 +112,7 @@ export const tasks: Suite = (start) => {
       await tab.getByLabel("email").click()
       await type("email", "no address")
       await see("does not match its Schema")
-      await tab.getByLabel("daysToPay").focus()
+      await tab.getByRole("textbox", { name: "daysToPay" }).focus()
       await type("daysToPay", "1,400")
       await see("is ambiguous")
       await tab.locator("[name=daysToPay]").fill(" 14 ")

@@ -71,9 +71,10 @@ const conditionOf = (
   const text = "text" in typed ? typed.text : typed.json
   if (typeof text !== "string") return exactly()
   if (TypedText.isTime(schema)) {
-    const period = TypedText.period(text, reading.timeZone)
-    if (period instanceof TypedText.Refusal)
-      return /^(?:-?\d+|null)$/.test(text) ? exactly() : Result.fail(period.message)
+    const read = TypedText.period(text, reading.timeZone)
+    const mayBeKey = /^(?:-?\d+|null)$/.test(text)
+    if (Result.isFailure(read)) return mayBeKey ? exactly() : Result.fail(read.failure.message)
+    const period = read.success
     const [from, until] = [period.from, period.until].map((millis) => new Date(millis).toISOString())
     return Result.orElse(
       between(from!, until!, (json) => TypedText.isWithin(period, json)),

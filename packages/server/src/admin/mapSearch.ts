@@ -117,9 +117,8 @@ const isoTime = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/
 /** Finds the text with and without the spaces around it. A day or a time also finds the times within it. */
 const testOf = ({ text, timeZone }: Search): ((json: Schema.Json) => boolean) => {
   const timesOf = (wanted: string) => {
-    const period = TypedText.period(wanted, timeZone)
-    if (period instanceof TypedText.Refusal) return undefined
-    return (stored: string) => isoTime.test(stored) && TypedText.isWithin(period, stored)
+    const period = Result.getOrUndefined(TypedText.period(wanted, timeZone))
+    return period && ((stored: string) => isoTime.test(stored) && TypedText.isWithin(period, stored))
   }
   const tests = Array.from(new Set([text, text.trim() || text]), (each) =>
     valueTest<Schema.Json>(identity, each, timesOf)

@@ -117,8 +117,10 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>, learns = false): Rea
 export const isTime = (schema: Schema.Codec<unknown, unknown>): boolean => isInstant(JsonCodec.of(schema).ast)
 
 /** Returns the times that a search means: all of a year, a month, a day, a minute or a second. */
-export const period = (text: string, timeZone = "UTC"): Period | Refusal =>
-  readPeriod(text.trim(), { notation: new Notation({ timeZone }), isObserving: false })
+export const period = (text: string, timeZone = "UTC"): Result.Result<Period, Refusal> => {
+  const read = readPeriod(text.trim(), { notation: new Notation({ timeZone }), isObserving: false })
+  return read instanceof Refusal ? Result.fail(read) : Result.succeed(read)
+}
 
 /** `time` is in ISO 8601, or in milliseconds. */
 export const isWithin = ({ from, until }: Period, time: string | number): boolean => {
