@@ -72,9 +72,9 @@ export const migration = <S extends Schema.Constraint, B>(
  * never touches what this version could read before. Unlike a `migration`, it need not match any stored Schema, and it
  * changes no index. To undo a finished migration, pass the collection to `Migrations.migrate`.
  *
- * `down` may drop something, such as a new required field. An update would then reset that field. So updates, moves and
- * `migrate` fail with `Undecodable` for a later value, unless `options` permit them. A `set` of a key that the
- * transaction has not read replaces the value, as always.
+ * `down` may drop something, such as a new required field. An update would then reset that field. So `set`, updates,
+ * moves and `migrate` fail with `Undecodable` for a later value, unless `options` permit them. `getAndSet` and `remove`
+ * discard such a value.
  */
 export const migrationBack = <S extends Schema.Constraint, B>(
   from: S,
