@@ -19,8 +19,8 @@ interface Sight {
 const sights = new WeakMap<Element, Sight>()
 const timers = new WeakMap<Element, ReturnType<typeof setTimeout>>()
 
-/** What the pointer has last gone down on, unless that was unsteady then, or has been since. */
-let pressed: Element | undefined
+/** The press of the pointer that the next click ends. A screen reader may click without one. */
+let press: { readonly element: Element | undefined; wasUnsteady: boolean } | undefined
 
 const isSame = (a: Sight, b: Sight): boolean =>
   a.target === b.target && a.dialogs === b.dialogs && Math.hypot(a.x - b.x, a.y - b.y) <= tolerancePixels
@@ -37,7 +37,7 @@ const look = (): ReadonlyArray<Element> => {
 }
 
 const unsettle = (element: Element): void => {
-  if (element === pressed) pressed = undefined
+  if (press?.element === element) press.wasUnsteady = true
   element.ariaDisabled = "true"
   clearTimeout(timers.get(element))
   timers.set(
@@ -49,9 +49,12 @@ const unsettle = (element: Element): void => {
 const targetOf = ({ target }: Event): Element | undefined =>
   (target instanceof Element && target.closest("[data-target]")) || undefined
 
-const mayHit = (element: Element, { detail: clicks }: MouseEvent): boolean =>
+const mayHit = (element: Element, { detail: clicks }: MouseEvent): boolean => {
+  const isSteady = element.ariaDisabled !== "true"
   // Without a pointer, the focus has chosen the element. A row keeps its link, but a button may have changed.
-  clicks === 0 ? element.matches("tr, :not([aria-disabled])") : clicks === 1 && element === pressed
+  if (clicks === 0) return isSteady || element.matches("tr")
+  return clicks === 1 && isSteady && !(press?.element === element && press.wasUnsteady)
+}
 
 /** Guards the whole page. `onIgnored` runs for a single click that had no effect. */
 export const guardClicks = (onIgnored: () => void): void => {
@@ -59,13 +62,15 @@ export const guardClicks = (onIgnored: () => void): void => {
   new MutationObserver(() => look().forEach(unsettle)).observe(document.body, changes)
   // The person moves things by these, and expects it.
   for (const type of ["scroll", "resize"]) addEventListener(type, look, true)
-  const press = (event: Event) => {
+  const down = (event: Event) => {
     const element = targetOf(event)
-    pressed = element?.ariaDisabled === "true" ? undefined : element
+    press = { element, wasUnsteady: element?.ariaDisabled === "true" }
   }
   const click = (event: MouseEvent) => {
     const element = targetOf(event)
-    if (element === undefined || mayHit(element, event)) return
+    const isAllowed = element === undefined || mayHit(element, event)
+    press = undefined
+    if (isAllowed) return
     event.preventDefault()
     event.stopPropagation()
     if (event.detail === 1) onIgnored()
@@ -73,7 +78,7 @@ export const guardClicks = (onIgnored: () => void): void => {
   // A key that is held down would click again and again.
   const repeat = (event: KeyboardEvent) =>
     void (event.repeat && event.key === "Enter" && targetOf(event) !== undefined && event.preventDefault())
-  addEventListener("pointerdown", press, true)
+  addEventListener("pointerdown", down, true)
   addEventListener("click", click, true)
   addEventListener("keydown", repeat, true)
 }

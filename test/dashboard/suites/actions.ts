@@ -81,6 +81,23 @@ const clicks: Suite = (start) => {
     expect(await deadUploads(started)).toEqual(["b.pdf"])
   })
 
+  it("on a phone, a tap on Retry retries one dead letter, and the rest of a double tap nothing", async () => {
+    const started = await withDeadUploads(start)
+    const { see, tab } = started
+    await tab.setViewportSize({ width: 390, height: 800 })
+    const screen = await tab.context().newCDPSession(tab)
+    await screen.send("Emulation.setTouchEmulationEnabled", { enabled: true })
+    await aimAt(button(tab, "Retry"))
+    const { height, width, x, y } = (await button(tab, "Retry").boundingBox())!
+    await useOnceGone(tab, button(tab, "Retry"), "a.pdf", "touch")
+    const touchPoints = [{ x: x + width / 2, y: y + height / 2 }]
+    await screen.send("Input.dispatchTouchEvent", { type: "touchStart", touchPoints })
+    await screen.send("Input.dispatchTouchEvent", { type: "touchEnd", touchPoints: [] })
+    expect(await tab.evaluate("window.used")).toBe("Retry")
+    await see(tooSoon)
+    expect(await deadUploads(started)).toEqual(["b.pdf", "c.pdf"])
+  })
+
   it("a tap misses the button that a poll has just moved under the finger", async () => {
     const started = await withDeadUploads(start)
     const { see, service, tab } = started

@@ -7,6 +7,7 @@ import { until } from "@weft/domain/test/until"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { addDeadMails, chargesView, failItems, mails, type Started, startCharges } from "../incidents.ts"
 import type { Suite } from "../operator.ts"
+import { photographer } from "../photographer.ts"
 
 const scans = DQueue.make("scans", { value: Schema.String, redeliverAfter: () => "1 day" })
 
@@ -155,6 +156,7 @@ export const bulkActions: Suite = (start) => {
     await press("Remove all")
     await press("Yes")
     await see(/waiting jobs of mails: at work/)
+    await photographer(tab)("bulk action at work")
     mayArrive.resolve()
     await service.runPromise(until(mails.counts, ({ waiting }) => waiting < many))
     cut.abort()

@@ -7,6 +7,7 @@ import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { failItems, quietly, uploads } from "../incidents.ts"
 import type { Suite } from "../operator.ts"
+import { photographer } from "../photographer.ts"
 
 const text = `${"Dear customer, your parcel is late. ".repeat(20)}The end of the value`
 const error = `${"The gateway has refused the request. ".repeat(12)}The end of the error`
@@ -65,6 +66,7 @@ export const rowPanels: Suite = (start) => {
         expect(box.x + box.width, `${name} at ${width} px`).toBeLessThanOrEqual(width)
       }
       expect(await tab.evaluate("document.documentElement.scrollWidth")).toBe(width)
+      await photographer(tab)(`dead ${name} at ${width}`)
     }
     await tab.getByRole("row", { name: "Retry" }).getByRole("link").click()
     const panel = tab.getByRole("dialog")
