@@ -1,0 +1,13 @@
+/** The suites that also run on PostgreSQL, Redis and Raft. */
+import type { Suite } from "./operator.ts"
+import { actions } from "./suites/actions.ts"
+import { bulkActions } from "./suites/bulkActions.ts"
+import { cou.ts } from "./suites/cou.ts.ts"
+import { editor } from "./suites/editor.ts"
+import { figures } from "./suites/figures.ts"
+import { mapSearch } from "./suites/mapSearch.ts"
+import { rowPanels } from "./suites/rowPanels.ts"
+import { subscriptions } from "./suites/subscriptions.ts"
+import { tasks } from "./suites/tasks.ts"
+
+export const allSuites: ReadonlyArray<Suite> = [actions,bulkActions,cou.ts,editor,figures,mapSearch,rowPanels,subscriptions,tasks]
