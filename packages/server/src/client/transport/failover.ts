@@ -280,6 +280,11 @@ class Failover<L extends Link> {
    */
   readonly noteLate = Effect.sync(() => void (this.#lateChecks = 3))
 
+  readonly noteStoreBack = Effect.sync(() => {
+    this.#lateChecks = 0
+    this.#setStall(undefined)
+  })
+
   /** A browser that is offline may still reach its own machine. So the connection stays, and the client soon pings. */
   readonly noteOffline = (): void => {
     this.backoff.hurry()
@@ -340,7 +345,7 @@ export const layerProtocol = <L extends Link>(
           if (message.hasLostStore === undefined) return message._tag === "Ping" ? failover.noteLate : Effect.void
           hasLostStore = message.hasLostStore
           for (const listener of failover.onStatus) listener()
-          return hasLostStore ? failover.noteLate : Effect.void
+          return hasLostStore ? failover.noteLate : failover.noteStoreBack
         })
       )
       return Context.add(Context.make(RpcClient.Protocol, protocol), Servers, {
