@@ -77,7 +77,7 @@ const shop = Effect.fnUntraced(function* (options: Partial<Options> = {}) {
     ({ ranges }) =>
       ranges[0]!
         .filter(({ key }) => /logins\/shop\/.*[\w-]{43}/s.test(key))
-        .map(({ cell, key }) => key + Buffer.from(cell.value?.encoded ?? []))
+        .map(({ cell, key }) => key + Buffer.from(cell.value?.bytes ?? []))
   )
   return { cells, formFor, identityOf, linkFor, logIn, mailer, mails, openLink, request, skip, url, userOf }
 })
