@@ -114,3 +114,14 @@ it("a check that has not read all dead work says so", () =>
       })
     )
   ))
+
+it("dead jobs without a name are told from those with one", () =>
+  simulate(
+    Effect.gen(function* () {
+      const mixed = DJobs.make("mixed", { value: Schema.Union([value, Schema.TaggedStruct("Digest", {})]) })
+      const die = (job: string | { readonly _tag: "Digest" }) =>
+        Effect.andThen(mixed.add(job, { maxAttempts: 1 }), Effect.flip(mixed.process(() => Effect.fail("no"))))
+      yield* runThenWait(Effect.forEach(["a", "b", { _tag: "Digest" } as const], die), 0)
+      expect(yield* headlines).toEqual(["mixed: 2 dead jobs without a name", 'mixed, jobs "Digest": 1 dead job'])
+    })
+  ))

@@ -4,6 +4,7 @@ import { describe, expect, it } from "vitest"
 import { DJobs, DQueue, Sessions } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
+import { InspectItems } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { openProcess, remote } from "@weft/domain/test/FarStore"
 import { sectionsOf, spaceSections } from "../../src/admin/contents.ts"
@@ -96,6 +97,9 @@ describe("a queue", () => {
         yield* Effect.addFinalizer(() => isConnected.open)
         const held = yield* Effect.delay(counts, "5 seconds")
         expect(held["leased"]).toBeGreaterThan(1)
+        expect((yield* inProcess(InspectItems.ofQueue("queue"))).inFlight.filter(({ hasFailed }) => hasFailed)).toEqual(
+          []
+        )
         expect(yield* Effect.delay(counts, "1 minute")).toEqual(held)
         yield* inProcess(Effect.andThen(queue.size, Effect.sleep("1 minute")))
         expect(yield* counts).not.toHaveProperty("leased")

@@ -125,6 +125,44 @@ it("an error that is too large for the store does not stop the count", () =>
     ).pipe(Effect.provideService(Backend, MemoryBackend.make({ limits: { valueBytes: 2_000 } })))
   ))
 
+it("a subscription that has skipped its last message has no problem", () =>
+  simulate(
+    Effect.gen(function* () {
+      const skip = Effect.flatMap(InspectTopics.unread(news, "mail", 1), ([next]) =>
+        skipMessage(news, "mail", next!.id)
+      )
+      yield* runThenWait(Effect.all([news.subscribe("mail"), news.publish(1), fail, fail, fail, skip]))
+      expect(yield* problems).toEqual([])
+    })
+  ))
+
+it("a message keeps its error during its next delivery", () =>
+  simulate(
+    inProcess(
+      Effect.gen(function* () {
+        const { worker } = yield* Effect.tap(news.subscribe("mail"), news.publish(1))
+        yield* Effect.forkScoped(
+          worker((_, { deliveries }) => (deliveries === 1 ? Effect.fail("no") : Effect.never), { grace: 0 })
+        )
+        const [lag] = yield* Effect.delay(InspectTopics.lags(news, 1, 1), "1 second")
+        expect(lag!.failure).toEqual({ times: 1, error: "no" })
+      })
+    )
+  ))
+
+it("an item that keeps failing is among the leased ones during its next delivery", () =>
+  simulate(
+    Effect.gen(function* () {
+      const retried = DQueue.make("retried", { value: Schema.Int, redeliverAfter: 0 })
+      yield* runThenWait(
+        Effect.andThen(retried.offer(1), Effect.replicateEffect(Effect.flip(retried.process(Effect.fail)), 10)),
+        0
+      )
+      yield* Effect.forkScoped(inProcess(retried.process(() => Effect.never, { grace: 0 })))
+      expect(yield* Effect.delay(problems, "1 second")).toMatchObject([{ level: "error", list: "leased" }])
+    })
+  ))
+
 it("dead letters explain the reported failures, and the message after them is innocent", () =>
   simulate(
     Effect.gen(function* () {

@@ -149,6 +149,11 @@ const jobStates = statesOf("jobs", "jobs", {
   "after a backoff": [jobs((j) => [j.add(1), times(1, j.process(no))]), { failing: 1 }, "failing"],
   active: [jobs((j) => [j.add(1), hang((handler) => j.process(handler))]), { active: 1 }],
   grouped: [jobs((j) => three.map((n) => j.add(n, { group: "a" }))), { waiting: 1, blocked: 2 }, "waiting"],
+  "behind an active one": [
+    jobs((j) => [j.add(1, { group: "a" }), j.add(2, { group: "a" }), hang((handler) => j.process(handler))]),
+    { active: 1, blocked: 1 },
+    "blocked"
+  ],
   "in a paused group": [jobs((j) => [j.group("a").pause, j.add(1, { group: "a" })]), { blocked: 1 }, "blocked"],
   paused: [jobs((j) => [j.pause, j.add(1)]), { waiting: 1 }, "waiting"],
   "paused and empty": [jobs((j) => [j.add(1, { delay: day }), j.pause]), { planned: 1 }],
