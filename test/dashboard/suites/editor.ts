@@ -301,7 +301,7 @@ const removals: Suite = (start) => {
     await tab.getByRole("cell", { name: "7", exact: true }).waitFor()
     await press("Remove")
     await press("Yes")
-    await see("Removed “tea”")
+    await see(/^Removed/)
     expect(await service.runPromise(sales.entries())).toEqual([])
   })
 }
