@@ -59,8 +59,9 @@ const hidesMembers = [
   // Programs get these handles and sessions, and may log, compare or enumerate them.
   /domain\/src\/(data\/collections\/(\w+\/)?(D[A-Z]\w+|\w+Impl)|work\/jobs\/JobsImpl)\.ts$/,
   /\/src\/(data\/sessions|client)\/(Sessions|SessionEnd|ClientSessions?)\.ts$/,
-  // Browsers load this class, and minifiers shorten only `#` members.
+  // Browsers load these classes, and minifiers shorten only `#` members.
   /data\/sessions\/Renewals\.ts$/,
+  /server\/src\/client\/(calls\/SendQueue|live\/LiveQueries)\.ts$/,
   // Tests of comparisons need a field that no comparison sees.
   /test\/support\/schemas\/misleading\.ts$/,
   // These hold tokens or keys.
