@@ -2,7 +2,7 @@
 import type { Suite } from "./operator.ts"
 import { actions } from "./suites/actions.ts"
 import { bulkActions } from "./suites/bulkActions.ts"
-import { cou.ts } from "./suites/cou.ts.ts"
+import { counts } from "./suites/counts.ts"
 import { editor } from "./suites/editor.ts"
 import { figures } from "./suites/figures.ts"
 import { mapSearch } from "./suites/mapSearch.ts"
@@ -10,4 +10,14 @@ import { rowPanels } from "./suites/rowPanels.ts"
 import { subscriptions } from "./suites/subscriptions.ts"
 import { tasks } from "./suites/tasks.ts"
 
-export const allSuites: ReadonlyArray<Suite> = [actions,bulkActions,cou.ts,editor,figures,mapSearch,rowPanels,subscriptions,tasks]
+export const allSuites: ReadonlyArray<Suite> = [
+  actions,
+  bulkActions,
+  counts,
+  editor,
+  figures,
+  mapSearch,
+  rowPanels,
+  subscriptions,
+  tasks
+]
