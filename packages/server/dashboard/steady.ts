@@ -1,6 +1,6 @@
 /**
  * Keeps a click from hitting what the person has not seen yet. An element with `data-target` is `aria-disabled` for a
- * moment after it has appeared, moved, got another target, or come out from under a dialog.
+ * moment after it has appeared, moved, got another target, or come out from under a dialog or a notice.
  */
 
 /** People need about this long to notice a change, and to stop their hand. */
@@ -11,7 +11,8 @@ const tolerancePixels = 4
 
 interface Sight {
   readonly target: string | undefined
-  readonly dialogs: number
+  /** How many dialogs and notices lie over it. */
+  readonly covers: number
   readonly x: number
   readonly y: number
 }
@@ -23,14 +24,19 @@ const timers = new WeakMap<Element, ReturnType<typeof setTimeout>>()
 let press: { readonly element: Element | undefined; wasUnsteady: boolean } | undefined
 
 const isSame = (a: Sight, b: Sight): boolean =>
-  a.target === b.target && a.dialogs === b.dialogs && Math.hypot(a.x - b.x, a.y - b.y) <= tolerancePixels
+  a.target === b.target && a.covers === b.covers && Math.hypot(a.x - b.x, a.y - b.y) <= tolerancePixels
+
+const overlap = (a: DOMRect, b: DOMRect): boolean =>
+  a.left < b.right && b.left < a.right && a.top < b.bottom && b.top < a.bottom
 
 /** Notes where all targets are, and returns those that differ from the last look. */
 const look = (): ReadonlyArray<Element> => {
   const dialogs = document.querySelectorAll("dialog[open]").length
+  const notices = Array.from(document.querySelectorAll(".notice span, .runs p"), (each) => each.getBoundingClientRect())
   return [...document.querySelectorAll<HTMLElement>("[data-target]")].filter((element) => {
-    const { x, y } = element.getBoundingClientRect()
-    const [last, now] = [sights.get(element), { target: element.dataset["target"], dialogs, x, y }]
+    const box = element.getBoundingClientRect()
+    const covers = dialogs + notices.filter((notice) => overlap(notice, box)).length
+    const [last, now] = [sights.get(element), { target: element.dataset["target"], covers, x: box.x, y: box.y }]
     sights.set(element, now)
     return last === undefined || !isSame(last, now)
   })

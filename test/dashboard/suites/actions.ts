@@ -55,7 +55,7 @@ const useOnceGone = async (tab: Tab, target: Locator, text: string, how: "touch"
   const { height, width, x, y } = (await target.boundingBox())!
   await tab.evaluate(`void (window.used = new Promise((resolve) => {
     const observer = new MutationObserver(() => {
-      if (document.querySelector("main").textContent.includes(${JSON.stringify(text)})) return
+      if (document.body.textContent.includes(${JSON.stringify(text)})) return
       observer.disconnect()
       const element = document.elementFromPoint(${x + width / 2}, ${y + height / 2})
       if (${how === "touch"}) element.dispatchEvent(new PointerEvent("pointerdown", { bubbles: true, pointerType: "touch" }))
@@ -104,6 +104,22 @@ const clicks: Suite = (start) => {
     await aimAt(button(tab, "Retry"))
     await useOnceGone(tab, button(tab, "Retry"), "a.pdf", "touch")
     await service.runPromise(uploads.removeDeadLetters(1))
+    expect(await tab.evaluate("window.used")).toBe("Retry")
+    await see(tooSoon)
+    expect(await deadUploads(started)).toEqual(["b.pdf", "c.pdf"])
+  })
+
+  it("a tap misses the button that a notice has just uncovered", async () => {
+    const started = await withDeadUploads(start)
+    const { see, service, tab } = started
+    await tab.getByRole("button", { name: "Remove" }).first().click()
+    await service.runPromise(uploads.removeDeadLetters(1))
+    await see("withdrawn")
+    const { height, y } = (await button(tab, "Retry").boundingBox())!
+    await tab.setViewportSize({ width: 1_280, height: Math.round(y + height / 2) + 40 })
+    await tab.getByRole("button", { name: "Retry", disabled: false }).nth(1).waitFor()
+    await useOnceGone(tab, button(tab, "Retry"), "withdrawn", "touch")
+    await tab.getByText("withdrawn").dispatchEvent("click")
     expect(await tab.evaluate("window.used")).toBe("Retry")
     await see(tooSoon)
     expect(await deadUploads(started)).toEqual(["b.pdf", "c.pdf"])
