@@ -28,28 +28,28 @@ export class Provider {
   readonly requests: Array<Request> = []
   /** The bodies of the requests that took effect. */
   readonly accepted: Array<unknown> = []
-  readonly #statuses = new Map<string, number>()
-  readonly #declineStatus: number
-  readonly #server = createServer((request, response) => void this.#handle(request, response))
+  private readonly statuses = new Map<string, number>()
+  private readonly declineStatus: number
+  private readonly server = createServer((request, response) => void this.handle(request, response))
 
   constructor(declineStatus = 402) {
-    this.#declineStatus = declineStatus
+    this.declineStatus = declineStatus
   }
 
   get url(): string {
-    return `http://127.0.0.1:${(this.#server.address() as AddressInfo).port}`
+    return `http://127.0.0.1:${(this.server.address() as AddressInfo).port}`
   }
 
   async listen(): Promise<this> {
-    await once(this.#server.listen(0, "127.0.0.1"), "listening")
+    await once(this.server.listen(0, "127.0.0.1"), "listening")
     return this
   }
 
   close(): void {
-    this.#server.close().closeAllConnections()
+    this.server.close().closeAllConnections()
   }
 
-  async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
+  private async handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     if (request.method === "GET") return void response.end("Please log in")
     const body = await json(request).catch(() => undefined)
     if (body === undefined) return void response.writeHead(400).end()
@@ -60,12 +60,12 @@ export class Provider {
     if (behaviour === "drops") return
     if (behaviour === "fails") return void response.writeHead(500).end()
     if (behaviour === "redirects") return void response.writeHead(302, { location: "/login" }).end()
-    if (!this.#statuses.has(key)) {
-      this.#statuses.set(key, behaviour === "declines" ? this.#declineStatus : 200)
+    if (!this.statuses.has(key)) {
+      this.statuses.set(key, behaviour === "declines" ? this.declineStatus : 200)
       if (behaviour !== "declines") this.accepted.push(body)
     }
     if (behaviour === "accepts in silence") return
-    const status = this.#statuses.get(key)!
+    const status = this.statuses.get(key)!
     const text = JSON.stringify({ key })
     if (behaviour !== "answers twice") return void response.writeHead(status, { location: "/" }).end(text)
     request.socket.end(`HTTP/1.1 ${status} \r\ncontent-length: ${Buffer.byteLength(text)}\r\n\r\n${text}`.repeat(2))
