@@ -158,7 +158,8 @@ it.live("a logout drops the pending calls of all tabs, and repeats its request u
     const { client, like, link, local, registry, user, watch } = yield* start
     const otherTab = Context.get(yield* Layer.build(Layer.fresh(AtomRegistry.layer)), AtomRegistry.AtomRegistry)
     const methods: Array<string | undefined> = []
-    const site = createServer(({ method }, response) => {
+    const site = createServer(async ({ method }, response) => {
+      await Promise.all(calls)
       const hasFailed = methods.push(method) === 1
       // The old token lets the client in while the logout is not confirmed.
       user.token = hasFailed ? "ada" : ""
