@@ -10,6 +10,10 @@ import { linkOf } from "./problemLinks.ts"
 import type { Params } from "./route.ts"
 import { AllWorkflows } from "./Workflows.tsx"
 
+/** A problem's advice has its commands in backticks, as `weft problems` prints them. */
+const withCommands = (text: string) =>
+  text.split(/`(weft [^`]+)`/).map((part, i) => (i % 2 === 0 ? part : <kbd key={i}>{part}</kbd>))
+
 const Problems = ({ status }: { readonly status: Status }) => {
   const { problems } = status
   const tone = problems.length === 0 ? "good" : problems[0]!.level === "error" ? "bad" : "warn"
@@ -31,7 +35,7 @@ const Problems = ({ status }: { readonly status: Status }) => {
           <span class={problem.level === "error" ? "dot bad" : "dot warn"} role="img" aria-label={problem.level} />
           <div>
             {problem.cause !== undefined && <code>{problem.cause}</code>}
-            <strong>{headline(problem)}</strong> <span class="muted">{problem.detail}</span>
+            <strong>{headline(problem)}</strong> <span class="muted">{withCommands(problem.detail ?? "")}</span>
           </div>
         </a>
       ))}

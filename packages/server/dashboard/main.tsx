@@ -8,6 +8,7 @@ import { Conflicts } from "./Conflicts.tsx"
 import { Data } from "./Data.tsx"
 import { setStoreTime, shortNumber } from "./format.ts"
 import { Jobs, troubleOf, worstFirst } from "./Jobs.tsx"
+import { isSystem } from "./lists.ts"
 import { Load } from "./Load.tsx"
 import { Overview } from "./Overview.tsx"
 import { Alert, Badge, Empty, Notice, notify, unchanged } from "./parts.tsx"
@@ -60,7 +61,10 @@ const Navigation = ({ params, status, view }: Props) => {
         return child(link("workflows", { queue: queue.name }), name, badge, queue.name)
       })}
       {item("data", "Data")}
-      {collections.slice(0, maxListed).map(({ name }) => child(link("data", { name }), name))}
+      {collections
+        .filter((each) => !isSystem(each))
+        .slice(0, maxListed)
+        .map(({ name }) => child(link("data", { name }), name))}
       {item("locks", "Locks")}
       {item("clients", "Clients")}
       {user === undefined && item("transactions", "Transactions")}

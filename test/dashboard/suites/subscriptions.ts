@@ -60,10 +60,11 @@ export const subscriptions: Suite = (start) => {
     await visit("overview")
     await see("runs failed")
     await Effect.runPromise(Fiber.interrupt(reading))
-    const advice = await tab.getByRole("region", { name: "Problems" }).innerText()
+    const advice = (await tab.locator("kbd").allInnerTexts()).join("\n")
     const [, show, id, skip] =
-      /`weft (topic show orders (\S+))`.*`weft (topic skip orders billing \2)`/.exec(advice) ?? []
+      /^weft (topic show orders (\S+))\nweft (topic skip orders billing \2)$/.exec(advice) ?? []
     expect(id, advice).toBeDefined()
+    expect(await tab.getByRole("navigation", { name: "Views" }).innerText()).not.toContain("weft.")
     await follow(error)
     const card = tab.locator("section", { has: tab.getByRole("heading", { name: `Message ${id}` }) })
     await card.getByRole("alert").getByText(error).waitFor()

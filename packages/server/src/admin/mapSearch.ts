@@ -114,11 +114,11 @@ const charactersOf = (json: Schema.Json): number => {
 
 const isoTime = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/
 
-/** Finds the text with and without the spaces around it. A day or a time also finds the times within it. */
+/** Finds the text with and without the spaces around it. A day or a time finds the times within it, and no others. */
 const testOf = ({ text, timeZone }: Search): ((json: Schema.Json) => boolean) => {
   const timesOf = (wanted: string) => {
     const period = Result.getOrUndefined(TypedText.period(wanted, timeZone))
-    return period && ((stored: string) => isoTime.test(stored) && TypedText.isWithin(period, stored))
+    return period && ((stored: string) => (isoTime.test(stored) ? TypedText.isWithin(period, stored) : undefined))
   }
   const tests = Array.from(new Set([text, text.trim() || text]), (each) =>
     valueTest<Schema.Json>(identity, each, timesOf)

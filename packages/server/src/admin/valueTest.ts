@@ -5,8 +5,8 @@ import { isMask } from "@weft/domain/core/values/Secrets"
 
 const isNested = (json: unknown): json is Readonly<Record<string, unknown>> => Predicate.isObjectOrArray(json)
 
-/** Returns a test of the strings that a text means although they are spelled otherwise, if there are any. */
-type Synonyms = (text: string) => ((stored: string) => boolean) | undefined
+/** Returns a test of whether a text means a string, however that is spelled. Where it gives `undefined`, spelling decides. */
+type Synonyms = (text: string) => ((stored: string) => boolean | undefined) | undefined
 
 /**
  * Returns a test of whether some JSON contains the text. The mask of a hidden secret never matches, or a search for
@@ -17,7 +17,7 @@ const containing = (text: string, synonymsOf?: Synonyms) => {
   // Making the text of a number is slow, and most searches have a letter that no number has.
   const mayBeInNumber = /^[\d.e+-]*$/.test(text)
   const contains = (json: unknown): boolean => {
-    if (typeof json === "string") return json.includes(text) || isSynonym?.(json) === true
+    if (typeof json === "string") return isSynonym?.(json) ?? json.includes(text)
     if (!isNested(json)) return (mayBeInNumber || typeof json !== "number") && String(json).includes(text)
     if (Array.isArray(json)) return json.some(contains)
     for (const name in json) if (contains(json[name])) return !isMask(json)
@@ -55,7 +55,7 @@ export const fieldsIn = (text: string): ReadonlyArray<string> | undefined =>
 export const valueTest = <A>(toJson: (value: A) => Schema.Json, text: string, synonymsOf?: Synonyms) => {
   const [, path, wanted = ""] = comparison.exec(text) ?? []
   const isSynonym = synonymsOf?.(wanted)
-  const isWanted = (stored: string) => stored === wanted || isSynonym?.(stored) === true
+  const isWanted = (stored: string) => isSynonym?.(stored) ?? stored === wanted
   const fields = fieldsIn(text)
   const contains = containing(text, synonymsOf)
   return (value: A): boolean => {

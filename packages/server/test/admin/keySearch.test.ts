@@ -101,3 +101,31 @@ it("pages through the matches of a search that has several meanings, or tests ea
       }
     }).pipe(Effect.provide(served({ collections: [visits] })))
   ))
+
+it("a search anywhere finds a time only on its day in the person's zone", () =>
+  run(
+    Effect.gen(function* () {
+      const at = "2026-03-11T23:30:00Z"
+      yield* visits.setMany([visit("Ada", 1, "Oslo", at), visit("Bao", 2, "Fair of 2026-03-11", "2026-05-01")])
+      const admin = yield* client
+      for (const [text, expected] of [
+        ["2026-03-11", [2]],
+        ["2026-03-12", [1]],
+        ["left=2026-03-11", []]
+      ] as const) {
+        const keys = new Set<unknown>()
+        let cursor: string | undefined
+        do {
+          const step = yield* admin["Admin.searchEntries"]({
+            collection: "visits",
+            text,
+            cursor,
+            timeZone: "Europe/Berlin"
+          })
+          for (const { id } of step.rows) keys.add(JSON.parse(id)[1])
+          cursor = step.next
+        } while (cursor !== undefined)
+        expect([...keys], text).toEqual(expected)
+      }
+    }).pipe(Effect.provide(served({ collections: [visits] })))
+  ))
