@@ -86,12 +86,12 @@ interface FieldProps {
 const choiceNames = { value: "value", text: "exact text", null: "null", absent: "absent" } as const
 
 const Field = ({ draft, field, mask, onChange, refusal }: FieldProps) => {
-  const { isNullable, isOptional, name, takesText } = field
+  const { isNullable, mayBeAbsent, name, takesText } = field
   const [typed, stored] = [Drafts.typedIn(draft, field), Drafts.storedIn(draft.base, name)]
   const hasText = typed.as === "value" || typed.as === "text"
   const meaning = Drafts.meaningOf(field, typed)
   const note = meaning === typed.as ? hasText && dateIn(draft.base, name, typed.text) : `will be ${meaning}`
-  const offered = { value: true, text: takesText, null: isNullable, absent: isOptional }
+  const offered = { value: true, text: takesText, null: isNullable, absent: mayBeAbsent }
   const choices = (["value", "text", "null", "absent"] as const).filter((as) => offered[as] || as === typed.as)
   const isProse = typeof stored === "string" && (stored.includes("\n") || stored.length > 100)
   return (
@@ -111,7 +111,7 @@ const Field = ({ draft, field, mask, onChange, refusal }: FieldProps) => {
       }}
       onText={(next) => onChange({ as: typed.as === "text" ? "text" : "value", text: next })}
     >
-      {(isNullable || isOptional) && mask === undefined && (
+      {(isNullable || mayBeAbsent) && mask === undefined && (
         <select
           aria-label={`Save ${name} as`}
           value={typed.as}

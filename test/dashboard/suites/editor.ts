@@ -126,6 +126,42 @@ const typedText: Suite = (start) => {
     expect(await stored()).toStrictEqual({ ...ada, nickname: "null", rank: 4 })
   })
 
+  it("says what a field will be by the struct of the union that the entry is", async () => {
+    const value = Schema.Union([
+      Schema.TaggedStruct("Letter", { to: Schema.String, note: Schema.String }),
+      Schema.TaggedStruct("Parcel", { to: Schema.NullOr(Schema.String), grams: Schema.Int })
+    ])
+    const post = DMap.make("post", { key: Schema.Int, value })
+    const { press, service, tab, visit } = await start({ allowAnyone: true, collections: [post] })
+    await service.runPromise(post.set(1, { _tag: "Letter", to: "Ada", note: "urgent" }))
+    await visit("data?name=post&entry=1")
+    const save = async (typed: Record<string, string>) => {
+      for (const [name, text] of Object.entries(typed)) await tab.locator(`[name=${name}]`).fill(text)
+      expect(await tab.getByText("will be").count()).toBe(0)
+      await press("Save")
+      await tab.getByRole("button", { name: "Save", disabled: true }).waitFor()
+      return Option.getOrThrow(await service.runPromise(post.get(1)))
+    }
+    expect(await save({ to: "null", note: "" })).toEqual({ _tag: "Letter", to: "null", note: "" })
+    await tab.getByLabel("Save note as").selectOption("absent")
+    expect(await save({ _tag: "Parcel", to: "Bao", grams: "20" })).toEqual({ _tag: "Parcel", to: "Bao", grams: 20 })
+  })
+
+  it("shows and sets null in a record", async () => {
+    const labels = DMap.make("labels", {
+      key: Schema.Int,
+      value: Schema.Record(Schema.String, Schema.NullOr(Schema.String))
+    })
+    const { press, see, service, tab, visit } = await start({ allowAnyone: true, collections: [labels] })
+    await service.runPromise(labels.set(1, { team: "billing", owner: null }))
+    await visit("data?name=labels&entry=1")
+    expect(await tab.getByLabel("Save owner as").inputValue()).toBe("null")
+    await tab.getByLabel("Save team as").selectOption("null")
+    await press("Save")
+    await see("Saved.")
+    expect(Option.getOrThrow(await service.runPromise(labels.get(1)))).toEqual({ team: null, owner: null })
+  })
+
   it("shows a refusal at its field, on the screen of a phone", async () => {
     const { field, press, service, stored, tab } = await openAda(start)
     await service.runPromise(people.set(2, { ...ada, email: "bao@example.org" }))

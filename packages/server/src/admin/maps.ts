@@ -88,15 +88,22 @@ const withEntry = Effect.fnUntraced(function* (stored: StoredMap, id: string) {
 
 /** Returns the fields that a value has or may have. */
 const fieldsOf = (schema: AnySchema, value: unknown): ReadonlyArray<EntryField> => {
-  const { fields } = TypedText.reader(schema)
-  const declared = fields.map(({ isRequired, name, takes }) => {
-    const { null: isNullable, secrets: mayBeSecret, text: takesText } = takes()
-    return { name, isOptional: !isRequired, isNullable, takesText, mayBeSecret }
+  const reader = TypedText.reader(schema)
+  // An edit may turn the value into another struct of a union, so what all of them allow counts, too.
+  const declared = new Map(reader.fields.map((field) => [field.name, field]))
+  return reader.fieldsIn(value).map(({ isRequired, name, takes }) => {
+    const { null: isNullable, text: takesText } = takes()
+    const ofAny = declared.get(name)
+    const mayBeSecret = ofAny?.takes().secrets ?? hasRedacted(schema.ast)
+    return {
+      name,
+      isOptional: !isRequired,
+      mayBeAbsent: ofAny?.isRequired !== true,
+      isNullable,
+      takesText,
+      mayBeSecret
+    }
   })
-  const names = new Set(fields.map(({ name }) => name))
-  const ofRecord = { isOptional: true, isNullable: false, takesText: true, mayBeSecret: hasRedacted(schema.ast) }
-  const others = Predicate.isObject(value) ? Object.keys(value).filter((name) => !names.has(name)) : []
-  return [...declared, ...others.map((name) => ({ name, ...ofRecord }))]
 }
 
 const inFull = (entry: StoredMap, value: Schema.Json, version: number): Entry => ({

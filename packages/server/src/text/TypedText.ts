@@ -25,6 +25,7 @@
  *
  * A `Refusal` has the `path` of the field, the `cause`, and the `option` that would settle an ambiguous text.
  */
+import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
@@ -33,7 +34,7 @@ import { converterOf, isOptional, takesNull, takesText } from "./converters.ts"
 import { type Period, readPeriod } from "./dates.ts"
 import { decoderOf } from "./decoder.ts"
 import { tooDeep } from "./input.ts"
-import { hasLayer, jsonNodeOf, membersOf, someOf, typeTagOf } from "./layers.ts"
+import { hasLayer, jsonNodeOf, literalsOf, membersOf, someOf, typeTagOf } from "./layers.ts"
 import { Notation } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 import { isInstant } from "./scalars.ts"
@@ -58,6 +59,8 @@ export interface Field {
 export interface Reader<A> {
   /** The fields of a struct or a class, or of all structs of a union. Empty for other Schemas. */
   readonly fields: ReadonlyArray<Field>
+  /** The fields that a value has or may have. It includes the keys of a record, and follows the value's own struct. */
+  fieldsIn(json: unknown): ReadonlyArray<Field>
   /** Lets the notations learn from an input. `notation` is for the parts that have none of their own. */
   observe(input: unknown, notation?: Notation): void
   /** Returns the value, which has passed the checks of the Schema. */
@@ -73,18 +76,34 @@ const structsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.Objects> => {
   return json._tag === "Union" ? membersOf(json).flatMap(structsOf) : json._tag === "Objects" ? [json] : []
 }
 
+const fieldOf = (name: string, isRequired: boolean, types: ReadonlyArray<SchemaAST.AST>): Field => ({
+  name,
+  isRequired,
+  takes: () => ({ null: types.some(takesNull), text: types.some(takesText), secrets: types.some(hasRedacted) }),
+  fields: () => fieldsOf(types)
+})
+
 const fieldsOf = (asts: ReadonlyArray<SchemaAST.AST>): ReadonlyArray<Field> => {
   const structs = asts.flatMap(structsOf)
   const all = structs.flatMap(({ propertySignatures }) => propertySignatures)
-  return [...Map.groupBy(all, ({ name }) => String(name))].map(([name, same]) => ({
-    name,
-    isRequired: same.length === structs.length && !same.some(({ type }) => isOptional(type)),
-    takes: () => {
-      const some = (test: (ast: SchemaAST.AST) => boolean) => same.some(({ type }) => test(type))
-      return { null: some(takesNull), text: some(takesText), secrets: some(hasRedacted) }
-    },
-    fields: () => fieldsOf(same.map(({ type }) => type))
-  }))
+  return [...Map.groupBy(all, ({ name }) => String(name))].map(([name, same]) => {
+    const types = same.map(({ type }) => type)
+    return fieldOf(name, same.length === structs.length && !types.some(isOptional), types)
+  })
+}
+
+const fieldsIn = (ast: SchemaAST.AST, json: unknown): ReadonlyArray<Field> => {
+  if (!Predicate.isObject(json)) return fieldsOf([ast])
+  const allows = ({ name, type }: SchemaAST.PropertySignature) =>
+    !Object.hasOwn(json, name) || (literalsOf(type)?.includes(json[name]) ?? true)
+  const structs = structsOf(ast).filter(({ propertySignatures }) => propertySignatures.every(allows))
+  const entries = structs.flatMap(({ indexSignatures }) => indexSignatures.map(({ type }) => type))
+  const [all, own] = [fieldsOf([ast]), fieldsOf(structs)]
+  const keys = Object.keys(json).filter((key) => !all.some(({ name }) => name === key))
+  return [
+    ...all.map((field) => own.find(({ name }) => name === field.name) ?? field),
+    ...keys.map((key) => fieldOf(key, false, entries))
+  ]
 }
 
 /** If it `learns`, reading an input also observes it. Then ask `Notation.hasMisread` at the end. */
@@ -107,6 +126,7 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>, learns = false): Rea
   const read = (input: unknown, notation = plain) => Result.flatMap(toJson(input, notation), decode)
   return {
     fields: fieldsOf([codec.ast]),
+    fieldsIn: (json) => fieldsIn(codec.ast, json),
     observe: (input, notation = new Notation()) => void convert(input, notation, true),
     read,
     toJson

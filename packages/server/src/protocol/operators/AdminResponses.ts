@@ -403,7 +403,15 @@ export const SearchStep = Struct({
 export type SearchStep = typeof SearchStep.Type
 
 /** A field that an entry has or may have. */
-export const EntryField = Struct({ name: Text, isOptional: Flag, isNullable: Flag, takesText: Flag, mayBeSecret: Flag })
+export const EntryField = Struct({
+  name: Text,
+  isOptional: Flag,
+  /** Whether the value can do without it, at least as another struct of its union. */
+  mayBeAbsent: Flag,
+  isNullable: Flag,
+  takesText: Flag,
+  mayBeSecret: Flag
+})
 export type EntryField = typeof EntryField.Type
 
 /** One entry of a map, in full. */
