@@ -52,8 +52,11 @@ const unsettle = (element: Element): void => {
   )
 }
 
-const targetOf = ({ target }: Event): Element | undefined =>
-  (target instanceof Element && target.closest("[data-target]")) || undefined
+/** A dialog stays in its place when the row that has opened it moves. */
+const targetOf = ({ target }: Event): Element | undefined => {
+  const closest = target instanceof Element ? target.closest("[data-target], dialog") : null
+  return closest?.matches("[data-target]") ? closest : undefined
+}
 
 const mayHit = (element: Element, { detail: clicks }: MouseEvent): boolean => {
   const isSteady = element.ariaDisabled !== "true"

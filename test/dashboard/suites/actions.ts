@@ -197,6 +197,16 @@ const questions: Suite = (start) => {
     expect(await deadUploads(started)).toHaveLength(3)
   })
 
+  it("No answers a question whose row a poll has just moved", async () => {
+    const { service, tab } = await withDeadUploads(start)
+    await button(tab.getByRole("row", { name: "c.pdf" }), "Remove").click()
+    await aimAt(button(tab, "No"))
+    await useOnceGone(tab, button(tab, "No"), "a.pdf", "touch")
+    await service.runPromise(uploads.removeDeadLetters(1))
+    expect(await tab.evaluate("window.used")).toBe("No")
+    expect(await tab.getByRole("alertdialog").count()).toBe(0)
+  })
+
   it("a question about a dead job is withdrawn once a colleague has retried it", async () => {
     const started = await start()
     const { press, see, service, tab, visit } = started
