@@ -48,7 +48,7 @@ const onCall = async (url: string, fixBank: () => void) => {
   fixBank()
   await press("Resume all failed")
   await press("Yes")
-  await see("Open each of the others")
+  await see("you must open each and choose its step")
   await follow(/declined-alert/)
   await panel
     .getByRole("alert")

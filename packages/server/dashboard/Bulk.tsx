@@ -7,7 +7,7 @@ import { useEffect, useState } from "preact/hooks"
 import type { BulkProgress } from "../src/protocol/operators/AdminResponses.ts"
 import { type Call, usePoll } from "./client.ts"
 import { count } from "./format.ts"
-import { Action, type ActionProps, type Message } from "./parts.tsx"
+import { Action, type ActionProps, type Message, unchanged } from "./parts.tsx"
 
 interface Run {
   readonly bulkId: string
@@ -35,9 +35,11 @@ interface BulkActionProps extends Omit<ActionProps<number>, "run"> {
   /** Names the action and its collection. */
   readonly title: string
   readonly run: (bulkId: string) => Call<number>
+  /** Why the action may have changed nothing. Then `done` is not asked. */
+  readonly ifNone: string
 }
 
-export const BulkAction = ({ run, title, ...props }: BulkActionProps) => {
+export const BulkAction = ({ done, ifNone, run, title, ...props }: BulkActionProps) => {
   const tracked: Call<number> = (admin) => {
     // `randomUUID` needs HTTPS.
     const bulkId = crypto.getRandomValues(new Uint32Array(4)).join("-")
@@ -48,7 +50,7 @@ export const BulkAction = ({ run, title, ...props }: BulkActionProps) => {
       Effect.ensuring(Effect.sync(() => awaited.delete(bulkId)))
     )
   }
-  return <Action {...props} run={tracked} />
+  return <Action {...props} run={tracked} done={(n) => (n === 0 ? unchanged(ifNone) : done(n))} />
 }
 
 /** Without `progress`, the server does not know the action, or does not respond. */

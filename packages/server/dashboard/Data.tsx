@@ -146,6 +146,7 @@ const RetryDelayed = ({ collection, seenAt }: { readonly collection: string; rea
       confirm={`End all backoffs of ${collection} now? What was offered with a delay keeps its time.`}
       run={(bulkId) => (admin) => admin["Admin.retryDelayed"]({ collection, bulkId, seenAt })}
       done={(n) => `Ended ${some(n, "backoff")}.`}
+      ifNone="Those backoffs have ended meanwhile, or there were none."
     >
       Retry all
     </BulkAction>

@@ -6,7 +6,7 @@ import { BulkAction } from "./Bulk.tsx"
 import { count, some, summary } from "./format.ts"
 import { labelOf } from "./lists.ts"
 import { askedToStop, madeReady } from "./outcomes.ts"
-import { Badge, type Column, Id, Pages, Short, Table, unchanged, When } from "./parts.tsx"
+import { Badge, type Column, Id, Pages, Short, Table, When } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
 import { useValues, Values } from "./secrets.tsx"
 
@@ -136,8 +136,9 @@ const Buttons = ({ disabled, jobs, question, queue, shown: { found, seenAt, size
       const isCure = action === "retry" && (list === "failing" || list === "dead")
       const terms = Object.entries(search).map(([name, text]) => `${name} “${text}”`)
       const which = `${jobs} of ${queue.name}${terms.length === 0 ? "" : ` (${labelOf(list)}, ${terms.join(", ")})`}`
+      // A job leaves this list for each attempt, so the count may miss some (`isUnseen.ts`).
+      const scope = list === "failing" ? " This includes those whose retry is under way, if they fail again first." : ""
       const done = (n: number) => {
-        if (n === 0) return unchanged("No job is in that state any more, or all are schedules.")
         if (list === "active") return askedToStop(some(n, "job"))
         const isFewer = n < (terms.length === 0 ? size! : (found?.count ?? 0))
         const text = `${past} ${some(n, "job")}.${isFewer ? " The others have changed meanwhile, or are schedules." : ""}`
@@ -148,11 +149,12 @@ const Buttons = ({ disabled, jobs, question, queue, shown: { found, seenAt, size
           key={action}
           {...(isCure ? { class: "primary" } : action !== "retry" && { class: "danger" })}
           title={`${verb} ${which}`}
-          confirm={`${verb} ${which}${action === "remove" ? " permanently" : action === "retry" ? " now" : ""}?`}
+          confirm={`${verb} ${which}${action === "remove" ? " permanently" : action === "retry" ? " now" : ""}?${scope}`}
           target={question}
           disabled={disabled}
           run={(bulkId) => (admin) => admin["Admin.changeJobs"]({ ...question, action, bulkId, seenAt })}
           done={done}
+          ifNone="Those jobs have changed meanwhile, or are schedules."
         >
           {verb} all
         </BulkAction>

@@ -78,6 +78,8 @@ interface BulkProps {
   readonly disabled: boolean
 }
 
+const whyNotResumed = "have changed meanwhile, or you must open each and choose its step."
+
 const ResumeFailed = ({ disabled, seenAt, workflow: { counts, name, queue } }: BulkProps) => {
   const title = `Resume ${some(counts.failed, "failed execution")} of ${name}`
   return (
@@ -90,9 +92,10 @@ const ResumeFailed = ({ disabled, seenAt, workflow: { counts, name, queue } }: B
       run={(bulkId) => (admin) => admin["Admin.resumeFailed"]({ queue: queue.name, bulkId, seenAt })}
       done={(n) =>
         n < counts.failed
-          ? madeReady(queue, `Resumed ${some(n, "execution")}. Open each of the others, and choose its step.`)
+          ? madeReady(queue, `Resumed ${some(n, "execution")}. The others ${whyNotResumed}`)
           : madeReady(queue, `Resumed ${some(n, "execution")}.`, "They start within the limits of the workflow.")
       }
+      ifNone={`Those executions ${whyNotResumed}`}
     >
       Resume all failed
     </BulkAction>
@@ -112,6 +115,7 @@ const InterruptKey = ({
     disabled={disabled}
     run={(bulkId) => (admin) => admin["Admin.interruptKey"]({ queue: queue.name, key, bulkId, seenAt })}
     done={(n) => madeReady(queue, `Interrupted ${some(n, "execution")}.`)}
+    ifNone="Those executions have ended meanwhile."
   >
     Interrupt all of this key
   </BulkAction>

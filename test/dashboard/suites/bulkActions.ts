@@ -1,11 +1,20 @@
 /** A bulk action changes no more than what was confirmed, and the page tells how it has ended. */
-import { Array, Schema } from "effect"
+import { Array, Effect, Schedule, Schema } from "effect"
 import type { Page as Tab } from "playwright-core"
 import { expect, it } from "vitest"
-import { DQueue } from "@weft/domain"
+import { DJobs, DQueue } from "@weft/domain"
 import { until } from "@weft/domain/test/until"
 import { isFullScale } from "@weft/domain/testing/scale"
-import { addDeadMails, chargesView, failItems, mails, type Started, startCharges } from "../incidents.ts"
+import {
+  addDeadMails,
+  chargesView,
+  failItems,
+  holdCalls,
+  mails,
+  quietly,
+  type Started,
+  startCharges
+} from "../incidents.ts"
 import type { Suite } from "../operator.ts"
 import { photographer } from "../photographer.ts"
 
@@ -114,6 +123,36 @@ export const bulkActions: Suite = (start) => {
     await see("latecomer")
     await press("Yes")
     expect(await tab.locator(".notice span").innerText()).toContain(bulk.done)
+  })
+
+  it("Cancel all cancels a job that keeps failing while its question is open", async () => {
+    const { press, see, service, tab, visit } = await start()
+    const calls = DJobs.make("calls", { value: Schema.String, retry: Schedule.spaced("1 hour") })
+    const failCall = quietly(Effect.ignore(calls.process(() => Effect.fail("busy"))))
+    await service.runPromise(Effect.andThen(calls.add("hello", { id: "c1" }), failCall))
+    await visit("jobs?queue=calls&state=failing")
+    await press("Cancel all")
+    await see("This includes those whose retry is under way")
+    // A poll during the attempt would find the list empty.
+    const polls = await holdCalls(tab, "Admin.jobs")
+    await polls.isHeld
+    await service.runPromise(Effect.andThen(calls.change("c1", { delay: 0 }), failCall))
+    await press("Yes")
+    await see("Cancelled 1 job.")
+  })
+
+  it.each(bulks.slice(0, 3))("$tag warns if a colleague has come first", async (bulk) => {
+    const started = await start()
+    const { press, tab } = started
+    await ask(started, bulk)
+    // The colleague sends the same request, just before this one.
+    await tab.route(/\/rpc\b/, async (route) => {
+      const body = route.request().postData()!
+      if (body.includes(`"${bulk.tag}"`)) await route.fetch({ postData: body.replace('"bulkId":"', '"bulkId":"0') })
+      await route.fallback()
+    })
+    await press("Yes")
+    expect(await tab.locator(".notice span").innerText()).toContain("Nothing was changed")
   })
 
   it.each(bulks)("$tag tells its outcome after a lost response, and after a reload", async (bulk) => {

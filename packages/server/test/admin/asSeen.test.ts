@@ -84,6 +84,22 @@ it.live("Admin.changeJobs cancels an active job that has only reported progress 
   )
 )
 
+it.live("Admin.changeJobs cancels a failing job that has failed again after seenAt", () =>
+  onDashboard(
+    Effect.gen(function* () {
+      const admin = yield* client
+      const calls = DJobs.make("calls", { value: Schema.String, retry: Schedule.spaced("1 hour") })
+      const failCall = Effect.ignore(calls.process(() => Effect.fail("busy")))
+      const failing = { queue: "calls", list: "failing" } as const
+      yield* Effect.andThen(calls.add("hello", { id: "c1" }), failCall)
+      const [{ finishedMillis }] = (yield* calls.failures("c1")) as [DJobs.Failure]
+      const { seenAt } = yield* until(admin["Admin.jobs"](failing), ({ seenAt }) => seenAt!.millis > finishedMillis + 2)
+      yield* Effect.andThen(calls.change("c1", { delay: 0 }), failCall)
+      assert.strictEqual(yield* admin["Admin.changeJobs"]({ ...failing, action: "cancel", seenAt }), 1)
+    })
+  )
+)
+
 const addMany = (prefix: string, options: (i: number) => DJobs.AddOptions) =>
   mails.addMany(Array.makeBy(40, (i) => ({ value: "hello", id: `${prefix}${i}`, ...options(i) })))
 

@@ -9,9 +9,13 @@ import { Store } from "../../../stm/store/Store.ts"
 import { JobCells } from "../stored/JobCells.ts"
 import type { StoredJob } from "../stored/JobKeys.ts"
 
-/** `key` is the job's entry. Only active and ended jobs record when they became so. Of the others, any write counts. */
+/** A failing job stays one through its further attempts. Of a job that records no such time, any write counts. */
+const enteredMillis = ({ finished, firstFailed, started, state }: StoredJob["metadata"]): number =>
+  (state === "active" ? started : state === "delayed" ? firstFailed : finished) ?? Infinity
+
+/** `key` is the job's entry. */
 export const isUnseen = (tx: TxView, seenAt: Moment, key: Key, { metadata }: StoredJob): boolean =>
-  isAfter(seenAt, (metadata.state === "active" ? metadata.started : metadata.finished) ?? Infinity, tx.versionOf(key))
+  isAfter(seenAt, enteredMillis(metadata), tx.versionOf(key))
 
 export const isUnseenById = (queue: string, id: string, seenAt: Moment): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, "inspect.job", (tx) => {
