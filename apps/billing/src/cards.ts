@@ -6,6 +6,9 @@ import { dollars } from "./model.ts"
 /** The card may or may not have been charged. Ask again with the same key. */
 export class ChargeUnknown extends Schema.TaggedError<ChargeUnknown>()("ChargeUnknown", { message: Schema.String }) {}
 
+/** Providers forget a key, often after 24 hours. The same request would then charge the card again. */
+export const keyLifetimeMillis = 23 * 3_600_000
+
 interface Charge {
   readonly customerId: number
   readonly cents: number

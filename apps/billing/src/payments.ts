@@ -1,8 +1,8 @@
 /** A flow: one job charges each open invoice of a customer. When all have ended, one more sends a receipt. */
-import { Effect, Option } from "effect"
+import { Clock, Effect, Option } from "effect"
 import { type DJobs, Tx } from "@weft/domain"
 import { getCustomer } from "./billing.ts"
-import { Cards } from "./cards.ts"
+import { Cards, ChargeUnknown, keyLifetimeMillis } from "./cards.ts"
 import { charges, customers, declines, invoices, mails, paidCents, receipts } from "./data.ts"
 import { dollars } from "./model.ts"
 
@@ -58,6 +58,11 @@ export const chargeInvoices = charges.worker(
     if (status !== "collecting") return 0
     // The provider repeats its answer for a key, so the payment after a decline needs a new one.
     const idempotencyKey = declined === 0 ? `invoice-${id}` : `invoice-${id}-${declined}`
+    const { addedMillis } = Option.getOrThrow(yield* charges.get(run.id))
+    if ((yield* Clock.currentTimeMillis) - addedMillis > keyLifetimeMillis)
+      return yield* new ChargeUnknown({
+        message: `This charge is too old to repeat safely. Look up ${idempotencyKey} at the provider, set invoice ${id} to "paid" or "open", and retry this job`
+      })
     // Outside the transaction, because Weft runs a transaction again after a conflict.
     const outcome = yield* (yield* Cards).charge({ customerId, cents, idempotencyKey })
     return yield* outcome === "charged" ? book(id, cents, run) : reopen(id, declined, run)

@@ -90,6 +90,27 @@ it.effect.each(["drops", "accepts in silence", "fails", "redirects"] as const)(
     }).pipe(Effect.provide(Store.layerMemory))
 )
 
+it.effect("a charge is not repeated once the provider may have forgotten its key", () =>
+  Effect.gen(function* () {
+    const provider = yield* startProvider()
+    provider.plan.push("fails")
+    const cards = cardsWith({ CARDS_URL: provider.url, CARDS_TOKEN: "secret" })
+    yield* signUp(new Customer({ name: "Ada", email: "ada@example.com" }))
+    yield* Effect.andThen(issueInvoice(1, 1000), collect(1))
+    const { id } = (yield* charges.list("waiting"))[0]!
+    const attempt = (isEnough: (job: { state: string; attempts: number }) => boolean) =>
+      Effect.raceFirst(
+        Effect.provide(chargeInvoices, cards),
+        until(charges.get(id), (job) => Option.exists(job, (it) => it.state === "completed" || isEnough(it)))
+      )
+    yield* attempt(({ state }) => state === "delayed")
+    yield* TestClock.adjust("1 day") // No worker runs.
+    yield* attempt(({ attempts, state }) => attempts > 1 && state === "delayed")
+    assert.deepStrictEqual([provider.requests.length, yield* books], [1, ["collecting", 0]])
+    assert.include(Option.getOrThrow(yield* charges.get(id)).failure, "Look up invoice-1 at the provider")
+  }).pipe(Effect.provide(Store.layerMemory))
+)
+
 it.effect.each([
   ["paid by other means", invoices.modify(1, (invoice) => ({ ...invoice, status: "paid" })), "paid"],
   ["declined for another job, and paid again", declines.set(1, 1), "collecting"]
