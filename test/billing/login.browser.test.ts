@@ -1,5 +1,9 @@
 /** Customers log in to the billing service in Chromium, and out again. */
+import { once } from "node:events"
+import { createServer } from "node:http"
+import type { AddressInfo } from "node:net"
 import { Effect } from "effect"
+import { build } from "esbuild"
 import { beforeAll, expect, it, onTestFinished } from "vitest"
 import { Backends } from "@weft/backends"
 import { Store } from "@weft/domain"
@@ -128,6 +132,29 @@ inPortal("the customers' login in Chromium", ({ leadTo, open, run, serve, site }
     for (const { tab } of [copy, device]) await tab.reload()
     expect(await headingOf(copy)).not.toContain("Ada")
     expect(await headingOf(device)).toContain("Ada")
+  })
+
+  it("the logout atom sends the cookie to a route on another origin", async () => {
+    const cookies: Array<string | undefined> = []
+    const route = createServer(({ headers }, response) => {
+      cookies.push(headers.cookie)
+      response.writeHead(204, { "access-control-allow-origin": first.url, "access-control-allow-credentials": "true" })
+      response.end()
+    })
+    onTestFinished(() => route.close().closeAllConnections())
+    await once(route.listen(0, "127.0.0.1"), "listening")
+    const url = `http://127.0.0.1:${(route.address() as AddressInfo).port}`
+    const contents = `import * as AtomRegistry from "effect/reactivity/AtomRegistry"
+      import { client } from "../../apps/billing/web/client.ts"
+      AtomRegistry.make().set(client.logout("${url}"))`
+    const stdin = { contents, resolveDir: import.meta.dirname }
+    const { outputFiles } = await build({ stdin, bundle: true, write: false })
+    const { tab } = await open()
+    await tab.context().addCookies([{ name: "session", value: "ada", url }])
+    await tab.goto(first.url)
+    await tab.addScriptTag({ content: outputFiles[0]!.text })
+    await expect.poll(() => cookies.length, polling).toBe(1)
+    expect(cookies).toEqual(["session=ada"])
   })
 
   it("sessions and links outlast their process", async () => {

@@ -153,6 +153,25 @@ inPortal("payments in Chromium", ({ leadTo, line, open, run, serve, setCookie, s
     }
   )
 
+  it("a decline after a failed request shows in both tabs, and paying in both charges once", async () => {
+    const id = await issue()
+    const { newTab, tab } = await visit()
+    const tabs = [tab, await newTab()]
+    provider.plan.push("fails", "declines")
+    await pay(tab, id)
+    for (const each of tabs) {
+      await shows(each, id, "Your card was declined.")
+      expect(await each.textContent("h1")).toBe(owes(id))
+      await rowOf(each, id).getByRole("button").click()
+    }
+    await Promise.all(tabs.map((each) => confirmButton(each).click()))
+    for (const each of tabs) {
+      await shows(each, id, "paid")
+      expect([await each.textContent("h1"), await each.getByRole("alert").count()]).toEqual([owes(0), 0])
+    }
+    expect(charged()).toEqual([id])
+  })
+
   it("a payment shows no error if its response is lost, or if another tab was first", async () => {
     const [first, second] = [await issue(), await issue()]
     leadTo(service)

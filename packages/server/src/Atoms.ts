@@ -166,8 +166,9 @@ export interface Atoms<A extends Declarations> {
    * components. A write immediately ends the pending mutations and forgets all results, also in the other tabs that
    * read this atom. A call that was not sent by then is never sent.
    *
-   * The request is repeated until it succeeds, and the browser warns before leaving until then. The value is `"sending"`,
-   * and `"retrying"` after a failed request. Show no data unless it is `"idle"`: the session is still valid.
+   * The request is repeated until its status, after any redirects, is 2xx or 401. The browser warns before leaving
+   * until then. The value is `"sending"`, and `"retrying"` after a failed request. Show no data unless it is `"idle"`:
+   * the session is still valid.
    */
   readonly logout: (url: string) => Atom.Writable<"idle" | "sending" | "retrying", void>
   /** The number of pending mutation calls. A page reload would lose those that were not sent. */

@@ -165,7 +165,8 @@ export interface WithSessions<in out I extends Identity, out R = never> extends 
   /**
    * Adds `POST /logout` to the router. With `links`, it also adds `GET /login`, `POST /login` for a form with the field
    * `email`, and `POST /login/confirm`. They refuse forms from other origins. If a request fails or takes 10 seconds,
-   * they log why, and show a page that offers to try again.
+   * they log why, and show a page that offers to try again. A user who has five recent, unused links is sent no more.
+   * A request that accepts only `application/json` gets status 204 instead of a redirect.
    *
    * - Errors: `InvalidInput` at the start, if `origin` is invalid, or is missing on a Unix socket.
    * - Cost: one commit for each link, login and logout.
@@ -188,7 +189,7 @@ const maxMillis = 400 * 24 * 3_600_000
 
 /**
  * Creates a login whose sessions are in the store, so all processes know them, also after a restart. It needs no
- * secret. The maps `logins/NAME/sessions` and `logins/NAME/links` have only hashes of the tokens. Pure. Throws
+ * secret. The maps `logins/NAME/*` have only hashes of the tokens. Pure. Throws
  * `RangeError` for an invalid `name` or duration.
  *
  * - Cost: one read and one run of `identify` for each connection.

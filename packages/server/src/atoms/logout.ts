@@ -14,11 +14,14 @@ export type LogoutState = "idle" | "sending" | "retrying"
 const timeoutMillis = 5000
 const pauseMillis = 1000
 
-/** Returns whether the server has confirmed the request. */
+/** The WebSocket sends the cookie to another origin, too. A route that gets none would confirm, and end nothing. */
+const request = { method: "POST", credentials: "include", headers: { accept: "application/json" } } as const
+
+/** Returns whether the session is gone. Status 401 means that there was none, perhaps because of an earlier request. */
 const post = (url: string): Effect.Effect<boolean> =>
-  Effect.tryPromise((signal) => fetch(url, { method: "POST", signal })).pipe(
+  Effect.tryPromise((signal) => fetch(url, { ...request, signal })).pipe(
     Effect.timeout(timeoutMillis),
-    Effect.match({ onFailure: () => false, onSuccess: ({ ok }) => ok })
+    Effect.match({ onFailure: () => false, onSuccess: ({ ok, status }) => ok || status === 401 })
   )
 
 export const logoutAtom = (runtime: Atom.Atom<unknown>, url: string): Atom.Writable<LogoutState, void> => {
@@ -33,16 +36,19 @@ export const logoutAtom = (runtime: Atom.Atom<unknown>, url: string): Atom.Writa
         tabs.close()
         disposed.abort()
       })
-      const logOut = Effect.gen(function* () {
-        registry.set(state, "sending")
+      const reconnectAll = () => {
         reconnect()
         tabs.postMessage(undefined)
+      }
+      const logOut = Effect.gen(function* () {
+        registry.set(state, "sending")
+        reconnectAll()
         while (!(yield* post(url))) {
           registry.set(state, "retrying")
           yield* Effect.sleep(pauseMillis)
         }
-        // The client may have connected with the old cookie meanwhile.
-        reconnect()
+        // A tab may have connected with the old cookie meanwhile.
+        reconnectAll()
         registry.set(state, "idle")
       })
       return () => Effect.runFork(warnOnLeave(logOut), { signal: disposed.signal })

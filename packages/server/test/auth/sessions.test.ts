@@ -123,6 +123,52 @@ it("a login ends the browser's previous session, unless it fails", () =>
     expect(users).toEqual([undefined, undefined, "carl", "bob@example.com"])
   }))
 
+it("a form that is posted again ends the session that the browser has got meanwhile", () =>
+  inShop(function* ({ formFor, logIn, request, userOf }) {
+    const form = yield* formFor("bob@example.com")
+    yield* request("/login/confirm", form) // The browser does not get this response.
+    const ada = yield* logIn("ada@example.com")
+    const bob = yield* request("/login/confirm", form, { cookie: ada.cookie })
+    expect([yield* userOf(ada.cookie), yield* userOf(bob.cookie)]).toEqual([undefined, "bob@example.com"])
+  }))
+
+it("a script's logout gets no redirect, because the start page may be missing or need a login", () =>
+  inShop(function* ({ logIn, request, userOf }) {
+    const headers = { cookie: (yield* logIn("bob@example.com")).cookie, accept: "application/json" }
+    const { setCookie, status } = yield* request("/logout", {}, headers)
+    expect([status, yield* userOf(headers.cookie)]).toEqual([204, undefined])
+    expect(setCookie).toContain("Max-Age=0")
+    expect((yield* request("/logout", {}, { ...headers, cookie: "" })).status).toBe(204)
+  }))
+
+it("a flood of requests sends a user five links, until one is used or 15 minutes have passed", () =>
+  inShop(
+    function* ({ mails, openLink, request, skip }) {
+      const ask = (email: string) =>
+        Effect.map(request("/login", { email }), ({ status, text }) => status + text.replace(email, ""))
+      const flood = Effect.replicateEffect(ask("bob@example.com"), 7)
+      const pages = [...(yield* flood), yield* ask("ada@example.com"), yield* ask("nobody@example.com")]
+      expect([mails.length, new Set(pages).size]).toEqual([6, 1])
+      yield* request("/login/confirm", yield* openLink(new URL(mails[0]!.link).searchParams.get("token")!))
+      yield* flood
+      expect(mails).toHaveLength(7)
+      yield* Effect.andThen(skip(hour / 4), flood)
+      expect(mails).toHaveLength(12)
+    },
+    { linkTimeToLive: "7 days" }
+  ))
+
+it("without `origin`, a visitor from elsewhere is not sent a link to localhost", () =>
+  inShop(function* ({ mails, request }) {
+    const askFrom = (origin: string, email = "bob@example.com") =>
+      Effect.map(request("/login", { email }, { origin, "sec-fetch-site": "same-origin" }), ({ status }) => status)
+    for (const email of ["bob@example.com", "nobody@example.com"])
+      expect(yield* askFrom("https://shop.example", email)).toBe(503)
+    expect(mails).toEqual([])
+    for (const local of ["http://localhost:5173", "http://shop.localhost", "http://127.0.0.1", "http://[::1]", "null"])
+      expect(yield* askFrom(local)).toBe(200)
+  }))
+
 it.each([
   { options: {}, link: hour / 4, session: 8 * hour },
   { options: { linkTimeToLive: "1 hour", timeToLive: "30 days" } as const, link: hour, session: 720 * hour }
@@ -238,7 +284,8 @@ const originOfLinks = async (address: NetAddress.SocketAddress, origin?: string)
   })
   const server = Layer.succeed(HttpServer.HttpServer, HttpServer.make({ address, serve: () => Effect.void }))
   const app = HttpRouter.toWebHandler(Layer.provide(routes, [server, Store.layerMemory]), { disableLogger: true })
-  const form = { method: "POST", body: new URLSearchParams({ email: "a@b" }), headers: { host: "other.example" } }
+  const headers = { host: "other.example", ...(origin && { origin: "http://other.example" }) }
+  const form = { method: "POST", body: new URLSearchParams({ email: "a@b" }), headers }
   await app.handler(new Request("http://other.example/login", form)).finally(app.dispose)
   return links[0]!.split("/login?")[0]
 }

@@ -3,7 +3,7 @@
  * `test/billing/portal.browser.test.ts` tests them with React in Chromium.
  */
 import { once } from "node:events"
-import { createServer } from "node:http"
+import { createServer, type RequestListener } from "node:http"
 import type { AddressInfo } from "node:net"
 import { RegistryContext, useAtomSet } from "@effect/atom-react"
 import { assert, it } from "@effect/vitest"
@@ -153,21 +153,66 @@ it.live("a mutation lists its own pending calls, and says which of them have lef
   })
 )
 
+/** Serves a logout route, and returns its URL. */
+const siteThat = Effect.fnUntraced(function* (responds: RequestListener) {
+  const site = createServer(responds)
+  yield* Effect.addFinalizer(() => Effect.sync(() => site.close().closeAllConnections()))
+  yield* Effect.promise(() => once(site.listen(0, "127.0.0.1"), "listening"))
+  return `http://127.0.0.1:${(site.address() as AddressInfo).port}`
+})
+
+it.live("a logout ends if there is no session to end, but not after another refusal", () =>
+  Effect.gen(function* () {
+    const { client, registry, watch } = yield* start
+    const [statuses, accepted] = [[403, 404, 401, 200], new Set<string | undefined>()]
+    const logout = client.logout(
+      yield* siteThat(({ headers }, response) => {
+        accepted.add(headers.accept)
+        response.writeHead(statuses.shift()!).end()
+      })
+    )
+    const state = watch(logout, String)
+    registry.set(logout, undefined)
+    yield* Effect.andThen(state.shows("retrying"), state.shows("idle"))
+    assert.deepStrictEqual([statuses, [...accepted]], [[200], ["application/json"]])
+  })
+)
+
+it.live("a logout ends the connection that another tab has opened while the request was under way", () =>
+  Effect.gen(function* () {
+    const { client, registry, user } = yield* start
+    const otherTab = Context.get(yield* Layer.build(Layer.fresh(AtomRegistry.layer)), AtomRegistry.AtomRegistry)
+    const responses: Array<() => void> = []
+    const logout = client.logout(yield* siteThat((_, response) => responses.push(() => response.end())))
+    const me = client.query("me", {})
+    for (const atom of [logout, me]) otherTab.mount<unknown>(atom)
+    const shows = (text: string) => until(() => textOf(otherTab.get(me)) === text)
+    yield* shows('"ada"')
+    user.token = "bob"
+    registry.set(logout, undefined)
+    yield* Effect.andThen(
+      shows('"bob"'),
+      until(() => responses.length > 0)
+    )
+    user.token = ""
+    responses[0]!()
+    yield* shows("Unauthenticated")
+  })
+)
+
 it.live("a logout drops the pending calls of all tabs, and repeats its request until that succeeds", () =>
   Effect.gen(function* () {
     const { client, like, link, local, registry, user, watch } = yield* start
     const otherTab = Context.get(yield* Layer.build(Layer.fresh(AtomRegistry.layer)), AtomRegistry.AtomRegistry)
     const methods: Array<string | undefined> = []
-    const site = createServer(async ({ method }, response) => {
+    const site = yield* siteThat(async ({ method }, response) => {
       await Promise.all(calls)
       const hasFailed = methods.push(method) === 1
       // The old token lets the client in while the logout is not confirmed.
       user.token = hasFailed ? "ada" : ""
       response.writeHead(hasFailed ? 503 : 200).end()
     })
-    yield* Effect.addFinalizer(() => Effect.sync(() => site.close().closeAllConnections()))
-    yield* Effect.promise(() => once(site.listen(0, "127.0.0.1"), "listening"))
-    const logout = client.logout(`http://127.0.0.1:${(site.address() as AddressInfo).port}`)
+    const logout = client.logout(site)
     const [state, tabs] = [watch(logout, String), [registry, otherTab]]
     for (const tab of tabs) for (const atom of [logout, client.connection]) tab.mount<unknown>(atom)
     const allAre = (wanted: string) => until(() => tabs.every((tab) => tab.get(client.connection) === wanted))

@@ -9,7 +9,11 @@ type Response = HttpServerResponse.HttpServerResponse
 /** How long a visitor waits for a store that hangs, in milliseconds. */
 const patienceMillis = 10_000
 
-export const home: Response = HttpServerResponse.redirect("/", { status: 303 })
+/** A script gets no redirect. It would see the status of the start page, which may be missing or need a login. */
+export const home = ({ headers }: HttpServerRequest): Response =>
+  headers["accept"] === "application/json"
+    ? HttpServerResponse.empty()
+    : HttpServerResponse.redirect("/", { status: 303 })
 
 /**
  * Whether a page of another origin has posted the form. It could log the visitor in as someone else, or out. Browsers
@@ -32,12 +36,12 @@ export class SessionCookie {
   }
 
   /** Redirects to the start page, and sets the cookie. Without a token, it removes the cookie. */
-  goHome({ headers }: HttpServerRequest, token?: string): Response {
+  goHome(request: HttpServerRequest, token?: string): Response {
     // Behind a proxy that ends TLS, only the browser's `Origin` shows whether the page has HTTPS.
-    const secure = headers["origin"]?.startsWith("http:") !== true
+    const secure = request.headers["origin"]?.startsWith("http:") !== true
     const options = { httpOnly: true, sameSite: "lax", path: "/", secure } as const
     const expiry = token === undefined ? { maxAge: 0 } : {}
-    return HttpServerResponse.setCookieUnsafe(home, this.name, token ?? "", { ...options, ...expiry })
+    return HttpServerResponse.setCookieUnsafe(home(request), this.name, token ?? "", { ...options, ...expiry })
   }
 
   /** Runs `work` unless the request is forged. If it fails or hangs, logs why and shows `onFailure`. */

@@ -23,14 +23,29 @@ const hashOf = (token: string): string => process.getBuiltinModule("node:crypto"
 const usersByHash = (name: string, timeToLive: number): DMap.DMap<string, string> =>
   DMap.make(name, { key: Schema.String, value: Schema.String, timeToLive, partitionBy: "local" })
 
+/**
+ * Anybody can ask for a user's link, and each is an email. So a user with this many recent, unused links gets no more.
+ * That locks nobody out: those links still work, and 15 minutes after the last one they no longer count.
+ */
+const maxUnusedLinks = 5
+const recentMillis = 15 * 60_000
+
 export class StoredSessions {
   private readonly sessions: DMap.DMap<string, string>
   private readonly links: DMap.DMap<string, string>
+  /** The hashes of each user's recent links. */
+  private readonly recent: DMap.DMap<string, ReadonlyArray<string>>
   private readonly disconnect: (user: string) => InStore<void>
 
   constructor(name: string, millis: { session: number; link: number }, disconnect: (user: string) => InStore<void>) {
     this.sessions = usersByHash(`logins/${name}/sessions`, millis.session)
     this.links = usersByHash(`logins/${name}/links`, millis.link)
+    this.recent = DMap.make(`logins/${name}/recent`, {
+      key: Schema.String,
+      value: Schema.Array(Schema.String),
+      timeToLive: recentMillis,
+      partitionBy: "local"
+    })
     this.disconnect = disconnect
   }
 
@@ -55,8 +70,18 @@ export class StoredSessions {
     return Tx.transact(Effect.andThen(this.end(previous), this.sessions.set(hashOf(token), user)))
   }
 
-  addLink(link: string, user: string): InStore<void> {
-    return this.links.set(hashOf(link), user)
+  /** Returns `false`, and stores nothing, if the user has too many unused links. */
+  addLink(link: string, user: string): InStore<boolean> {
+    return Tx.transact(
+      Effect.gen({ self: this }, function* () {
+        const recent = Option.getOrElse(yield* this.recent.get(user), () => [])
+        const unused = yield* Effect.filter(recent, (hash) => this.links.has(hash))
+        if (unused.length >= maxUnusedLinks) return false
+        yield* this.links.set(hashOf(link), user)
+        yield* this.recent.set(user, [...unused, hashOf(link)])
+        return true
+      })
+    )
   }
 
   hasLink(link: string): InStore<boolean> {
@@ -70,11 +95,13 @@ export class StoredSessions {
   useLink(link: string, nonce: string, previous: string | undefined): InStore<string | undefined> {
     const token = `${link}.${nonce}`
     return Tx.transact(
-      Effect.flatMap(this.links.remove(hashOf(link)), (user) =>
-        Option.isSome(user)
-          ? Effect.as(this.start(token, user.value, previous), token)
-          : Effect.map(this.find(token), (session) => session && token)
-      )
+      Effect.gen({ self: this }, function* () {
+        const user = yield* this.links.remove(hashOf(link))
+        if (Option.isSome(user)) yield* this.start(token, user.value, previous)
+        else if ((yield* this.find(token)) === undefined) return undefined
+        else if (previous !== token) yield* this.end(previous)
+        return token
+      })
     )
   }
 }

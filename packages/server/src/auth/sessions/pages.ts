@@ -38,7 +38,11 @@ export const invalidEmail = (typed: string): Page =>
   page(400, "Check your email address", "Enter an address such as name@example.com.", emailForm(typed))
 
 export const linkSent = (email: string): Page =>
-  page(200, "Check your inbox", `If ${email} has an account, we have sent it a link. The link works once.`)
+  page(
+    200,
+    "Check your inbox",
+    `If ${email} has an account, we have sent it a link. The link works once. If you have asked several times, use an earlier email.`
+  )
 
 export const confirm = (fields: Fields): Page =>
   page(200, "Welcome", "Press the button to log in with this browser.", buttonForm("/login/confirm", fields, "Log in"))

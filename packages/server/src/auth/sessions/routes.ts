@@ -26,7 +26,8 @@ import { isToken, newToken, type StoredSessions } from "./StoredSessions.ts"
 export interface Links<R> {
   /**
    * Where visitors reach the application, such as `https://shop.example`. Default: the address on which the HTTP server
-   * listens. A link never takes its host from a request, which anybody can forge.
+   * listens. If that is `localhost`, a page on another host gets no link. A link never takes its host from a request,
+   * which anybody can forge.
    */
   readonly origin?: string | undefined
   /**
@@ -45,8 +46,8 @@ type Handler = (request: HttpServerRequest) => Effect.Effect<HttpServerResponse,
 const originOf = Effect.fnUntraced(function* (given: string | undefined) {
   const { address } = yield* HttpServer
   if (given === undefined && NetAddress.isInetAddress(address)) {
-    const isLocal = NetAddress.isLoopback(address.address) || NetAddress.isUnspecified(address.address)
-    return isLocal ? `http://localhost:${address.port}` : NetAddress.formatUrlUnsafe(address)
+    const isHere = NetAddress.isLoopback(address.address) || NetAddress.isUnspecified(address.address)
+    return isHere ? `http://localhost:${address.port}` : NetAddress.formatUrlUnsafe(address)
   }
   const url = URL.parse(given ?? "")
   if (url !== null && /^https?:$/.test(url.protocol) && url.href === `${url.origin}/`) return url.origin
@@ -54,6 +55,12 @@ const originOf = Effect.fnUntraced(function* (given: string | undefined) {
     `The \`origin\` of a login's links is ${JSON.stringify(given)}, so its routes were not started. Set it to a scheme and a host without a path, such as https://shop.example`
   )
 })
+
+/** Whether an origin names the visitor's own machine, or `undefined` if it names none. */
+const isLocal = (origin = ""): boolean | undefined => {
+  const host = URL.parse(origin)?.hostname
+  return host === undefined ? undefined : /^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(host)
+}
 
 /** A body that is malformed or too large counts as an empty form. The sender has not logged in, so the limit is small. */
 const formOf = (request: HttpServerRequest): Effect.Effect<(name: string) => string> =>
@@ -68,17 +75,23 @@ const askForLink = (stored: StoredSessions, cookie: SessionCookie, links: Links<
     for (const spelling of spellings) {
       const found = yield* links.findUser(spelling)
       if (found === undefined) continue
-      yield* stored.addLink(token, found.user)
+      // The page is the same as for a new link. Otherwise it would show that the address has an account.
+      if (!(yield* stored.addLink(token, found.user))) return
       return yield* links.sendLink({ to: found.email, link: `${origin}/login?token=${token}` })
     }
   })
   return Effect.fnUntraced(function* (request) {
     const email = (yield* formOf(request))("email").trim()
     const spellings = spellingsOf(email)
-    const work =
-      spellings.length === 0
-        ? Effect.succeed(pages.invalidEmail(email))
-        : Effect.as(Tx.transact(sendLink(spellings, newToken())), pages.linkSent(email))
+    const work = Effect.gen(function* () {
+      if (spellings.length === 0) return pages.invalidEmail(email)
+      if (links.origin === undefined && isLocal(origin) && isLocal(request.headers["origin"]) === false)
+        return yield* invalidInput(
+          `A visitor from another machine could not open a link to ${origin}, so none was sent. Set the \`origin\` of the login's routes, such as https://shop.example`
+        )
+      yield* Tx.transact(sendLink(spellings, newToken()))
+      return pages.linkSent(email)
+    })
     const onFailure = pages.unavailable("We can't send you a link now", { action: "/login", fields: { email } })
     return yield* cookie.respond(request, onFailure, work)
   })
@@ -115,7 +128,8 @@ const logOut =
   (stored: StoredSessions, cookie: SessionCookie): Handler =>
   (request) => {
     const token = request.cookies[cookie.name]
-    const work = token === undefined ? Effect.succeed(home) : Effect.as(stored.end(token), cookie.goHome(request))
+    const work =
+      token === undefined ? Effect.succeed(home(request)) : Effect.as(stored.end(token), cookie.goHome(request))
     const onFailure = pages.unavailable("You may still be logged in", { action: "/logout", fields: {} })
     return cookie.respond(request, onFailure, work)
   }
