@@ -6,6 +6,7 @@
 import * as Context from "effect/Context"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
@@ -166,6 +167,17 @@ const changedIn = ({ fields }: Own["indexes"][string], before: unknown, after: u
   return fields !== undefined || changed.length === 1 ? (changed[0] ?? []) : []
 }
 
+/** Returns a field whose secret an edit keeps, although the field has none in the new member of a union. */
+const exposedIn = (schema: AnySchema, before: unknown, after: unknown): string | undefined => {
+  const secretsIn = (json: unknown) =>
+    TypedText.reader(schema)
+      .fieldsIn(json)
+      .flatMap(({ name, takes }) => (takes().secrets ? name : []))
+  const isKept = (name: string) =>
+    Predicate.isNotNullish(Object(before)[name]) && Equal.equals(Object(before)[name], Object(after)[name])
+  return secretsIn(before).find((name) => isKept(name) && !secretsIn(after).includes(name))
+}
+
 const changedSince = (isRemoved: boolean, outcome: string) =>
   invalidInput(`The entry was ${isRemoved ? "removed" : "changed"} since you opened it. Nothing was ${outcome}`)
 
@@ -186,6 +198,11 @@ export const editEntry = (stored: StoredMap, edit: Edit) =>
       return yield* invalidInput("The value has a mask in place of a secret. Nothing was saved. Show the secrets first")
     const json = TypedText.reader(entry.value!).toJson(input)
     if (Result.isFailure(json)) return yield* mismatch(json.failure.message, json.failure)
+    const exposed = edit.reveal === true ? undefined : exposedIn(entry.value!, before, json.success)
+    if (exposed !== undefined) {
+      const message = `The hidden secret in ${JSON.stringify(exposed)} would become plain text. Nothing was saved. Show the secrets first`
+      return yield* new Refused({ error: invalidInput(message), path: [exposed] })
+    }
     const value = yield* Effect.mapError(
       Schema.decodeEffect(JsonCodec.of(entry.value!))(json.success, { onExcessProperty: "error" }),
       (error) => mismatch(TypedText.firstIssueOf(error).message, TypedText.firstIssueOf(error))

@@ -122,3 +122,28 @@ it("the editor finds each value of a JSON text", () => {
   ])
   expect(partsOf('{"a": 1')).toEqual([])
 })
+
+it("another member of a union does not get a hidden secret as plain text", () => {
+  const keys = DMap.make("people", {
+    key: Schema.Int,
+    value: Schema.Union([
+      Schema.Struct({ kind: Schema.Literal("private"), token: Schema.NullOr(Schema.Redacted(Schema.String)) }),
+      Schema.Struct({ kind: Schema.Literal("public"), token: Schema.NullOr(Schema.String) })
+    ])
+  })
+  return run(
+    Effect.gen(function* () {
+      const kind = ["kind", "public"]
+      yield* keys.set(1, { kind: "private", token: Redacted.make("hunter2") })
+      expect(yield* edit({ fields: [kind] })).toEqual({ refusal: expect.stringContaining("secret"), path: ["token"] })
+      for (const [token, change] of [
+        [Redacted.make("hunter2"), { fields: [kind], reveal: true }],
+        [Redacted.make("hunter2"), { fields: [kind, ["token", "other"]] }],
+        [null, { fields: [kind] }]
+      ] as const) {
+        yield* keys.set(1, { kind: "private", token })
+        expect(yield* edit(change)).toMatchObject({ saved: { value: { kind: "public" } } })
+      }
+    }).pipe(Effect.provide(served({ collections: [keys] })))
+  )
+})
