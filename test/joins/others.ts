@@ -3,6 +3,7 @@ export const others: Record<string, string> = {
   "It is refused, as remote.test.ts shows.": `
     Query.live RemoteJobs.batchWorker RemoteJobs.list RemoteJobs.process RemoteJobs.worker RemoteTopic.subscribe`,
   "It goes through an operation that has a row.": `
+    WithSessions.logIn
     Job.start Login.as Login.disconnect PartitionsClass.all PartitionsClass.merge PartitionsClass.send
     ServerFunction.complete ServerFunction.withRun Worker.start Tenants.names Tenants.wake`,
   "Its subject is the border of a transaction. See the tests in besideEffect and withSql.": `
@@ -41,7 +42,8 @@ export const others: Record<string, string> = {
     DList.make DMap.indexed DMap.make DPriorityQueue.make DQueue.make DRef.make DSet.make DTopic.make
     FenceVerifier.make FileBackend.layer FileBackend.make InprocBackend.byName InprocBackend.layer InprocBackend.make
     JobThreads.handler Key.StampSchema Live.client Live.clientOf LocalLock.make LocalTupleSpace.make Lock.make
-    Lock.read Lock.render Lock.request Lock.unfenced Lock.write Locks.make Locks.table Login.make Members.make
+    Lock.read Lock.render Lock.request Lock.unfenced Lock.write Locks.make Locks.table Login.make Login.withSessions
+    Members.make
     MemoryLogStorage.layer Migrations.migration Migrations.migrationBack Monitoring.layer Monitoring.layerTraces
     Move.Locations Tenants.Service Objects.counter Objects.dict Objects.list Objects.priorityQueue Objects.queue
     Objects.set Dashboard.routes Paging.initial Paging.loadMore Paging.page Paging.payload Paging.update Partitions.Service

@@ -33,7 +33,7 @@ const sendOverHttp = Effect.fnUntraced(function* (url: URL) {
     )
     const message = `The mail provider has responded with status ${status}`
     if (status >= 300)
-      yield* refusals.includes(status) ? new MailRejected({ message }) : new MailerUnavailable({ message })
+      return yield* refusals.includes(status) ? new MailRejected({ message }) : new MailerUnavailable({ message })
   }, Effect.scoped)
   return send
 })

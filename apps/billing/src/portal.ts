@@ -43,7 +43,7 @@ const pay = ServerFunction.make("pay", {
     const { customerId } = yield* login.identity
     const invoice = Option.getOrUndefined(yield* invoices.get(id))
     // One error for all cases, so that it tells nothing about the invoices of others.
-    if (invoice?.customerId !== customerId || invoice.cents !== cents) yield* new NotOpen({ id })
+    if (invoice?.customerId !== customerId || invoice.cents !== cents) return yield* new NotOpen({ id })
     // Another tab may have been first. That is no error: the customer has what they asked for.
     else if (invoice.status === "open") yield* startFlow(customerId, [id])
   })

@@ -65,7 +65,9 @@ export const counts: Suite = (start) => {
     await visit("overview")
     const problems = tab.getByRole("region", { name: "Problems" }).getByRole("link")
     const links = async () => {
-      const all = await problems.evaluateAll((links) => links.map((link) => link.getAttribute("href")!))
+      const all = await problems.evaluateAll((links: Array<any>) =>
+        links.map((link): string => link.getAttribute("href"))
+      )
       return all.filter((link) => /[?&](state|section)=/.test(link))
     }
     await eventually(links).toHaveLength(workStates.flatMap(({ leadsTo }) => leadsTo).length)

@@ -92,7 +92,7 @@ it("the sources define no RPC group that this file does not cover", () => {
   const sources = path.join(import.meta.dirname, "../../src")
   const groups = fs
     .globSync("**/*.ts", { cwd: sources })
-    .filter((file) => fs.readFileSync(path.join(sources, file), "utf8").includes("RpcGroup.make("))
+    .filter((file) => /^(?! *\*).*RpcGroup\.make\(/m.test(fs.readFileSync(path.join(sources, file), "utf8")))
   // `plan.ts` makes the RPC group of an API, and `decoderDefects.ts` the client's variant of that group. Only the
   // dashboard serves `AdminRpcs`.
   expect(groups.map((file) => path.basename(file, ".ts")).toSorted()).toEqual([
