@@ -55,12 +55,18 @@ const DeliveredWire = Schema.Struct({
   failingMillis: Schema.Finite,
   waitMillis: Schema.Finite
 })
-const error = Schema.optionalKey(Schema.String)
 const EventWire = Schema.Union([
-  Schema.Struct({ _tag: Schema.Literals(["Begun", "Cancelled"]), deliveries, error }),
-  Schema.TaggedStruct("Failed", { deliveries, failures: deliveries, backoffMillis: Schema.Finite, error }),
+  Schema.Struct({ _tag: Schema.Literals(["Begun", "Cancelled"]), deliveries }),
+  Schema.TaggedStruct("Failed", { deliveries, failures: deliveries, backoffMillis: Schema.Finite }),
   Schema.TaggedStruct("Dead", { deliveries, error: Schema.String })
 ])
+
+/** A handler's error travels beside its event, so that the union stays the one that servers of protocol 5 know. */
+const recorded = (name: string, position: Stamp, event: DeliveryEvent) => {
+  if (event._tag === "Dead") return { name, position, event }
+  const { error, ...rest } = event
+  return { name, position, event: rest, error }
+}
 
 type Call<A> = Effect.Effect<A, StoreError, any>
 
@@ -134,8 +140,12 @@ const handlerTable = (h: LocalTopic<any>) => {
         )
       }
     ),
-    record: rpc("write", { name, position: StampWire, event: EventWire }, Schema.Void, (p) =>
-      h.subscription(p.name).record(p.position, p.event)
+    record: rpc(
+      "write",
+      { name, position: StampWire, event: EventWire, error: Schema.optional(Schema.String) },
+      Schema.Void,
+      ({ error, event, ...p }) =>
+        h.subscription(p.name).record(p.position, error === undefined ? event : { error, ...event })
     ),
     failed: rpc(
       "read",
@@ -254,7 +264,7 @@ const readerOf = <A>({ connection, name: topic, send }: Stub<TopicTable<A>>, rem
   const process: RemoteSubscription<A>["process"] = (handler) =>
     Effect.flatMap(next, ({ acknowledge, delivered, message }) =>
       Effect.tapCauseIf(handle(handler, message), hasFailed, (cause) =>
-        inBackground(send("record", { name, position: message.position, event: afterFailedProcess(delivered, cause) }))
+        inBackground(send("record", recorded(name, message.position, afterFailedProcess(delivered, cause))))
       ).pipe(Effect.tap(acknowledge))
     )
   return { next, handle, process }
@@ -280,7 +290,7 @@ const subscriptionHandle = <A>(stub: Stub<TopicTable<A>>, remote: RemoteShape, n
     next,
     nextId: (known?: string) => pinnedTo(remote, beginWait(connection, send("nextId", { name, known }))),
     record: (position: Stamp, event: DeliveryEvent) =>
-      remote.outages.retry(pinnedTo(remote, send("record", { name, position, event })), isOutage),
+      remote.outages.retry(pinnedTo(remote, send("record", recorded(name, position, event))), isOutage),
     withLock: anyLock(queue, (request) => pinnedTo(remote, send("lock", { name, ...request }))).withLock,
     outages: remote.outages,
     grace: Effect.map(remote.session(store), (session) => session.connection.grace),
