@@ -20,6 +20,9 @@ const isRefused = /^Denied: .*has no append-only file/
 
 const problemsOf = ({ store }: Client) => store.capabilities.problems!
 
+/** A process warns once for each URL, and an earlier test may have had the same port. No other uses these databases. */
+const databases = { failover: 13, unsynced: 14 }
+
 const logTo = (lines: Array<string>) =>
   Effect.provide(Logger.layer([Logger.make(({ message }) => void lines.push(String(message)))]))
 
@@ -89,7 +92,7 @@ withRedis("a Redis without an append-only file", () => {
       const next = yield* serverOf(withoutAof)
       yield* follow(next, old)
       let primary = old
-      const url = yield* addressOf(() => primary)
+      const url = `${yield* addressOf(() => primary)}/${databases.failover}`
       const client = yield* open({ url })
       // No setting cures the risk of a replica.
       assert.isUndefined(client.store.capabilities.warning)
@@ -108,6 +111,20 @@ withRedis("a Redis without an append-only file", () => {
       assert.strictEqual(yield* (yield* Effect.provideService(open({ url }), IsTenant, true)).get("a"), "1")
       assert.match(yield* Effect.provideService(refusalOf({ url, namespace: "new" }), IsTenant, true), isRefused)
       assert.match(yield* refusalOf({ url }), isRefused)
+    }).pipe(logTo(lines))
+  })
+})
+
+withRedis("a Redis that does not sync each commit", () => {
+  it.live("is named in one warning, however many stores it has, and so is a second such server", () => {
+    const lines: Array<string> = []
+    return Effect.gen(function* () {
+      const servers = yield* Effect.replicateEffect(serverOf({ appendfsync: "everysec" }), 2)
+      const urls = servers.map(({ url }) => `${url}/${databases.unsynced}`)
+      for (const namespace of ["a", "b"]) for (const url of urls) yield* open({ url, namespace })
+      expect(lines.filter((line) => line.includes("appendfsync always"))).toEqual(
+        urls.map((url) => expect.stringContaining(`namespace "a" on ${url}`))
+      )
     }).pipe(logTo(lines))
   })
 })
