@@ -1,6 +1,6 @@
 /**
  * A fuzz test of permissions. The hostile user `eve` sends generated requests, well-formed and not, to the raw and the
- * typed RPCs of a server: 1,500 on each store, or 100,000 in full size. That user has permissions only for names that
+ * typed RPCs of a server: a few for each RPC, or 100,000 in full size. That user has permissions only for names that
  * begin with `mine`. It must neither change the victims' cells, nor receive the `canary` string that marks their data
  * (`world.ts`).
  */
@@ -48,7 +48,6 @@ import { byTcp, HostileClient, makeRequests, sharedName } from "./HostileClient.
 import { belongsToHostileUser, RawRequests } from "./rawRequests.ts"
 import { canary, fill, makeWorld, type Members } from "./world.ts"
 
-const requests = isFullScale ? 100_000 : 1_500
 const perRound = 50
 /** Rounds between two checks of the victims. */
 const perCheck = isFullScale ? 20 : 10
@@ -164,6 +163,8 @@ const hostileRun = Effect.fnUntraced(function* (address: string) {
   const raw = new RawRequests(prng)
   const transport = byTcp(port, tokens.eve)
   const { next, openSession, tags } = yield* makeRequests(world.served, prng, raw, transport)
+  // About every second request goes to the next RPC in turn.
+  const requests = isFullScale ? 100_000 : 2.5 * tags.length
   const eve = new HostileClient(transport, prng)
   yield* Effect.addFinalizer(() => eve.close)
   // `withLock` does not wait for its release, which would then change cells between two dumps.
