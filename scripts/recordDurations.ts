@@ -1,11 +1,11 @@
 /** `npm run test:durations`: records the durations that `.ci/run` has measured in this clone. */
-import { addDurations, measuredPath, readDurations, recordedPath } from "./tests/durations.ts"
+import { addDurations, durations, measuredPath, readDurations, recordedPath, scaledTo } from "./tests/durations.ts"
 import { isSlow } from "./tests/slowFiles.ts"
 
 /** A quick file may take 3 s of CPU time. Beside other files, and with the modules that it loads, that is this long. */
 const maxQuickSeconds = 6
 
-const measured = readDurations(measuredPath)
+const measured = scaledTo(durations, readDurations(measuredPath))
 if (Object.keys(measured).length === 0) {
   console.error("No duration was measured in this clone. Nothing was recorded. Run `.ci/run` first.")
   process.exit(1)

@@ -8,7 +8,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { checkRun, count, describeFailures, type Report, slowestFiles, type TestRun } from "../../scripts/ciCount.ts"
 import { root } from "../../scripts/files.ts"
 import { notRun } from "../../scripts/tests/notRun.ts"
-import { durations } from "../../scripts/tests/durations.ts"
+import { durations, scaledTo } from "../../scripts/tests/durations.ts"
 import {
   cheap,
   leftToAll,
@@ -98,6 +98,14 @@ it("each file of CI's slow projects is in exactly one step, or runs only with --
   const patterns = projects.filter(({ name }) => name !== "quick" && projectsOfCi.includes(name))
   const files = slowFiles().filter((file) => patterns.some(({ include }) => include.some((p) => matchesGlob(file, p))))
   assert.sameMembers([...shorter.include, ...longer.include, ...leftToAll], files)
+})
+
+it("durations are recorded as if the machine of the earlier ones had measured them", () => {
+  const recorded = { a: 20, b: 40, slower: 10, faster: 100, tiny: 1, tinier: 1, tiniest: 1 }
+  const measured = { slower: 30, faster: 5, a: 10, b: 20, added: 6, tiny: 1, tinier: 1, tiniest: 1 }
+  assert.include(scaledTo(recorded, measured), { a: 20, b: 40, slower: 60, faster: 10, added: 12 })
+  assert.deepStrictEqual(scaledTo({ a: 10 }, { a: 40, added: 1 }), { a: 10, added: 1 })
+  assert.deepStrictEqual(scaledTo({}, { added: 6 }), { added: 6 })
 })
 
 describe("the summary of a test run", () => {
