@@ -7,8 +7,10 @@ import type * as ServerFunction from "../../../../src/ServerFunction.ts"
 import { type Host, withFixedBudget } from "../Host.ts"
 import { outcomeOf } from "../User.ts"
 import type { World } from "../World.ts"
-import { apiOfProcess, colors, type Kind, kinds, remote } from "./api.ts"
+import { apiOfProcess, colors, type Kind, kinds, remoteOfProcess } from "./api.ts"
 import type { Deliveries, Delivery } from "./check.ts"
+
+type Handles = ReturnType<typeof remoteOfProcess>
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Remote>
 
@@ -72,7 +74,7 @@ export class Consumer {
   pending = 0
   private readonly world: World
   private readonly stage: Stage
-  private readonly handles: typeof remote
+  private readonly handles: Handles
   private fork: (work: Work) => unknown = () => {}
 
   constructor(stage: Stage, name: string, isSteady: boolean, isLocal = false) {
@@ -82,7 +84,7 @@ export class Consumer {
     this.isSteady = isSteady
     this.isLocal = isLocal
     // A local handle differs only in the service that it needs, and gives its handlers no `lease`.
-    this.handles = isLocal ? (apiOfProcess() as unknown as typeof remote) : remote
+    this.handles = isLocal ? (apiOfProcess() as unknown as Handles) : remoteOfProcess()
     this.takers = Array.from({ length: isLocal ? 1 : prng.between(1, 3) }, (_, i): Taker => {
       const kind = prng.pick(stage.used)
       if (stage.isCompetition && i === 0 && (isLocal || prng.chance(0.75)))
@@ -234,7 +236,7 @@ export class Consumer {
 
   /** The calls that use a lease. Those that store something store `by`. */
   private callsOf(kind: Kind, given: Given, by: string): Array<readonly [string, Work]> {
-    const finish = this.isLocal ? [] : [["finish", remote.finish({ kind, lease: given.lease, by })] as const]
+    const finish = this.isLocal ? [] : [["finish", this.handles.finish({ kind, lease: given.lease, by })] as const]
     return "done" in given
       ? [...finish, ["done", given.done]]
       : [...finish, ["complete", given.complete(by)], ["progress", given.progress(by)]]
@@ -257,7 +259,7 @@ export class Consumer {
     const { name } = delivery
     // A competition has many more items, and most of them should end in an exchange.
     const share = stage.isCompetition ? 0.3 : 1
-    const finishIn = (kind: Kind) => remote.finish({ kind, lease: given.lease, by: "stale" })
+    const finishIn = (kind: Kind) => this.handles.finish({ kind, lease: given.lease, by: "stale" })
     // A client that can lose its session holds its items longer, so that faults hit its handlers. In a competition,
     // most handlers are short, so that exchanges overlap.
     const pause = Effect.suspend(() =>

@@ -44,7 +44,8 @@ export const api = { jobs, queue, tuples, finish }
  */
 export const apiOfProcess = (): typeof api => ({ ...api, jobs: declareJobs() })
 
-export const remote = Collections.remote(api)
+/** The same for a client, whose handle of jobs remembers them, too. */
+export const remoteOfProcess = () => Collections.remote(api)
 
 type Direct<A> = Effect.Effect<A, unknown, Store>
 
