@@ -39,7 +39,7 @@ export const projects = [
 ]
 
 /** `.ci/run` takes each file that needs at most so many seconds, whatever its project. */
-export const maxCheapSeconds = 10
+export const maxCheapSeconds = 8
 
 const otherProjects = slowProjects.filter((name) => !slowProjectsOfCi.includes(name))
 
@@ -59,22 +59,52 @@ export const cheap = {
 export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
 
 /**
- * Long files of CI's projects that only `--all` runs, so that `.ci/run` keeps its time limit. For most of them,
- * `test/swarm` checks the results of the same operations, with the same kinds of Schema.
+ * Long files of CI's projects that only `--all` runs, so that `.ci/run` keeps its time limit. It keeps the broadest
+ * test of each subject, such as `test/swarm` and the histories of leases, workflows and typed clients.
  */
 export const leftToAll = [
+  "packages/backends/test/raft/raft.test.ts",
+  "packages/backends/test/redis/pushes.integration.test.ts",
+  "packages/domain/test/admin/rollouts/rollouts.simulation.test.ts",
   "packages/domain/test/data/collections/models.test.ts",
   "packages/domain/test/data/collections/schemaKinds.test.ts",
+  "packages/domain/test/stm/readerLaws.simulation.test.ts",
+  "packages/domain/test/stm/turns.simulation.test.ts",
   "packages/domain/test/stm/verify/interleavings.simulation.test.ts",
+  "packages/domain/test/stm/verify/neighbours.simulation.test.ts",
+  "packages/domain/test/tenants/sameAsOneStore.simulation.test.ts",
+  "packages/domain/test/work/jobs/deploys.simulation.test.ts",
+  "packages/domain/test/work/workflows/scheduling/openLimits.simulation.test.ts",
+  "packages/raft/test/replicated/ReplicatedThread.test.ts",
   "packages/raft/test/replicated/releases.simulation.test.ts",
+  "packages/raft/test/tcp/tcp.test.ts",
   "packages/server/test/cli/query.test.ts",
+  "packages/server/test/collections/batches/sameAsAlone.simulation.test.ts",
+  "packages/server/test/collections/leases.test.ts",
   "packages/tuplespace/test/schemaKinds.test.ts",
+  "test/arrivals/law.simulation.test.ts",
+  "test/backup/applicationSteps.test.ts",
   "test/engine/lostUpdates.integration.test.ts",
+  "test/jobs/heldWork.simulation.test.ts",
+  "test/leases/competition/deliveries.simulation.test.ts",
+  "test/leases/competition/jobOptions.simulation.test.ts",
+  "test/leases/exchanges.simulation.test.ts",
+  "test/leases/prefetch/law.simulation.test.ts",
   "test/leases/prefetch/rest.simulation.test.ts",
+  "test/leases/reservations.simulation.test.ts",
+  "test/leases/retries.simulation.test.ts",
   "test/linear/jobs.simulation.test.ts",
   "test/linear/law.simulation.test.ts",
+  "test/newFields/ordinaryEdits.test.ts",
+  "test/outages/law.simulation.test.ts",
+  "test/ownWrites/law.simulation.test.ts",
   "test/recovery/law.simulation.test.ts",
-  "test/reruns/law.simulation.test.ts"
+  "test/reruns/law.simulation.test.ts",
+  "test/servers/costs.simulation.test.ts",
+  "test/tenants/tenantStores.integration.test.ts",
+  "test/topics/fencing.test.ts",
+  "test/topics/worker.simulation.test.ts",
+  "test/year/year.simulation.test.ts"
 ]
 
 const slowFilesOfCi = slowFiles().filter((file) => !isOfOtherProject(file) && !leftToAll.includes(file))
