@@ -101,5 +101,7 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
   {
     file: "packages/server/test/client/simulation/leases/remoteLeases.simulation.test.ts",
     env: { WEFT_SEED: "33259240", WEFT_HISTORIES: "1" }
-  }
+  },
+  // A scoped lock of a dead host changed the steps of the next run.
+  { file: "test/swarm/swarm.simulation.test.ts", env: { WEFT_SEED: "895617368" }, testName: "the same seed" }
 ]

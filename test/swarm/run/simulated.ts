@@ -2,6 +2,7 @@
 import { Cause, Effect, Fiber, Layer, Metric, Redacted, References, Tracer } from "effect"
 import { Move, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
+import { sharedByCopies } from "../../../packages/domain/src/backend/copies.ts"
 import { prefixes } from "../../../packages/domain/src/core/sessions/SessionCells.ts"
 import { Faults } from "../../../packages/domain/testing/FaultyBackend.ts"
 import { Prng } from "../../../packages/domain/testing/Prng.ts"
@@ -197,7 +198,16 @@ const direct = Effect.fnUntraced(function* (plan: Plan, history: History, world:
   }
 })
 
+/**
+ * A dead host never closes its scopes, so `ambientFences.ts` would count its locks in all later runs. Their requests
+ * would then take other steps than in a replay.
+ */
+const forgetLocksOfDeadHosts = (): void => {
+  sharedByCopies("ambientFences", () => ({ scopedCount: 0 })).scopedCount = 0
+}
+
 export const runSimulated = async (plan: Plan): Promise<History> => {
+  forgetLocksOfDeadHosts()
   const sim = new Sim({ seed: plan.isShuffled ? plan.seed : undefined, idleIterations: 2, taskDuration: taskMillis })
   const history = new History(
     () => sim.elapsedMillis,
