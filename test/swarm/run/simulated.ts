@@ -4,6 +4,7 @@ import { Move, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import { sharedByCopies } from "../../../packages/domain/src/backend/copies.ts"
 import { prefixes } from "../../../packages/domain/src/core/sessions/SessionCells.ts"
+import { setInherited } from "../../../packages/domain/src/stm/interop/asyncContext.ts"
 import { Faults } from "../../../packages/domain/testing/FaultyBackend.ts"
 import { Prng } from "../../../packages/domain/testing/Prng.ts"
 import { Sim } from "../../../packages/domain/testing/Sim.ts"
@@ -199,11 +200,13 @@ const direct = Effect.fnUntraced(function* (plan: Plan, history: History, world:
 })
 
 /**
- * A dead host never closes its scopes, so `ambientFences.ts` would count its locks in all later runs. Their requests
- * would then take other steps than in a replay.
+ * A dead host never closes its scopes, so the modules' counters would include its locks in all later runs. Their
+ * requests would then take other steps than in a replay.
  */
 const forgetLocksOfDeadHosts = (): void => {
   sharedByCopies("ambientFences", () => ({ scopedCount: 0 })).scopedCount = 0
+  sharedByCopies("asyncContext", () => ({ regionCount: 0 })).regionCount = 0
+  setInherited([])
 }
 
 export const runSimulated = async (plan: Plan): Promise<History> => {
