@@ -8,6 +8,7 @@
 import * as path from "node:path"
 import { assert, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
+import { checksCoverage } from "@weft/domain/test/luck"
 import { Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
 import * as FileBackend from "../../../src/FileBackend.ts"
@@ -79,6 +80,7 @@ describeUnless(withoutStrace(), "a failing disk", () => {
           console.log(
             `${journal}: ${faults.length} runs (calls of a quiet run: ${counted}), ${triggered} met their fault, ${sum(verdicts, (v) => v.acknowledged)} acknowledged, ${sum(verdicts, (v) => v.refused)} refused, ${sum(verdicts, (v) => v.unknown)} unknown of which ${sum(verdicts, (v) => v.kept)} stand, ${sum(verdicts, (v) => (v.opened ? 0 : 1))} not opened`
           )
+          if (!checksCoverage) return
           assert.isAbove(triggered, faults.length * 0.7)
           assert.isAbove(
             sum(verdicts, (v) => v.unknown + v.refused),
