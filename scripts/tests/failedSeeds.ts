@@ -103,5 +103,10 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
     env: { WEFT_SEED: "33259240", WEFT_HISTORIES: "1" }
   },
   // A scoped lock of a dead host changed the steps of the next run.
-  { file: "test/swarm/swarm.simulation.test.ts", env: { WEFT_SEED: "895617368" }, testName: "the same seed" }
+  { file: "test/swarm/swarm.simulation.test.ts", env: { WEFT_SEED: "895617368" }, testName: "the same seed" },
+  // The model expected a program to import duplicates of its unique index.
+  {
+    file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
+    env: { WEFT_SEED: "895617504", WEFT_HISTORIES: "1" }
+  }
 ]

@@ -155,16 +155,21 @@ const check = Effect.fnUntraced(function* (world: World, process: Process) {
   world.count(`check: ${error === undefined ? "fits" : "error"}`)
   const { model } = world
   const { release } = process
-  const uniqueKeys = release.index?.unique === true ? indexFields[release.index.field] : () => []
-  const keys = world.entries.flatMap(({ ranks }) => [...new Set(uniqueKeys(ranks))])
   const isWhole = world.entries.every((entry) => readingsOf(release, entry).every(({ isPartial }) => !isPartial))
-  const isCompatible = model.admitsWrites(release) && model.promises(release) && new Set(keys).size === keys.length
+  const isCompatible = model.admitsWrites(release) && model.promises(release) && !hasDuplicates(world, process)
   if (error !== undefined && isCompatible && isWhole) throw new Error(`A false alarm: ${error.message}`)
   if (error !== undefined) return
   yield* world.attempt(process, "values, after the check", process.handle.values, true)
   // Each update prefers an entry that the release sees only in part.
   for (let left = Math.min(3, model.entries.size); left > 0; left--) yield* writeSteps.update(world, process, true)
 })
+
+/** Whether two entries have the same key in the unique index of a process. */
+const hasDuplicates = (world: World, { release }: Process): boolean => {
+  const uniqueKeys = release.index?.unique === true ? indexFields[release.index.field] : () => []
+  const keys = world.entries.flatMap(({ ranks }) => [...new Set(uniqueKeys(ranks))])
+  return new Set(keys).size < keys.length
+}
 
 const dropIndexes = Effect.fnUntraced(function* (world: World, process: Process) {
   const { map } = process.handle
@@ -192,7 +197,8 @@ const move = Effect.fnUntraced(function* (world: World, process: Process) {
   const lines = Result.getOrThrow(yield* world.attempt(process, text, exported, true))
   world.count(text)
   const target = yield* world.openStore(backends[1])
-  const importsByProgram = model.promises(process.release) && random.chance(0.5)
+  // Releases without its unique index may have written duplicates, which that program must refuse to import.
+  const importsByProgram = model.promises(process.release) && !hasDuplicates(world, process) && random.chance(0.5)
   const collections = importsByProgram
     ? [world.kind.make(name, process.release).collection]
     : Catalog.ofExport(lines[0]!)
