@@ -108,5 +108,7 @@ export const failedSeeds: ReadonlyArray<FailedSeed> = [
   {
     file: "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
     env: { WEFT_SEED: "895617504", WEFT_HISTORIES: "1" }
-  }
+  },
+  // A logout waited for the store of a server that an earlier history had left behind.
+  { file: "packages/server/test/client/pages/pages.simulation.test.ts", env: { WEFT_SEED: "895617368" } }
 ]

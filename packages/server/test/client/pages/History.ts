@@ -84,7 +84,10 @@ class History implements FaultContext {
       millis = step.atMillis
       running.push(yield* Effect.forkChild(this.take(step), { startImmediately: true }))
     }
-    yield* Fiber.joinAll(running)
+    yield* Effect.timeoutOrElse(Fiber.joinAll(running), {
+      duration: 5 * timeoutMillis,
+      orElse: () => Effect.fail(`progress: a step has not ended. Ongoing faults: ${[...this.busy].join(", ")}`)
+    })
     world.trace("all faults heal")
     world.isCalm = true
     cluster.faults.heal()

@@ -47,18 +47,24 @@ export const journal = DMap.make("journal", { key: Pair, value: Schema.Int })
 
 export class Refused extends Schema.TaggedError<Refused>()("Refused", { why: Schema.String, op }) {}
 
-export const login = Login.make({
-  authenticate: Effect.fnUntraced(function* ({ cookies }) {
-    yield* delay("login")
-    const { isLoginDown, loginMillis } = yield* Conditions
-    if (isLoginDown) return yield* Effect.tryPromise(() => Promise.reject(new TypeError("fetch failed")))
-    return { user: cookies["user"]!, expiresAtMillis: (yield* Clock.currentTimeMillis) + loginMillis }
-  }),
-  permissions: {
-    nobody: {},
-    default: { functions: [...Model.functionNames, ...Model.queryNames, "longRead", "longWrite"] }
-  }
-})
+const makeLogin = () =>
+  Login.make({
+    authenticate: Effect.fnUntraced(function* ({ cookies }) {
+      yield* delay("login")
+      const { isLoginDown, loginMillis } = yield* Conditions
+      if (isLoginDown) return yield* Effect.tryPromise(() => Promise.reject(new TypeError("fetch failed")))
+      return { user: cookies["user"]!, expiresAtMillis: (yield* Clock.currentTimeMillis) + loginMillis }
+    }),
+    permissions: {
+      nobody: {},
+      default: { functions: [...Model.functionNames, ...Model.queryNames, "longRead", "longWrite"] }
+    }
+  })
+
+export const login = makeLogin()
+
+/** The same in the operator's process. `login` knows the servers of all histories, and would write to dead ones' stores. */
+export const loginOfOperator = makeLogin()
 
 const member = Effect.fnUntraced(function* (team: string, op = "") {
   const { user } = yield* login.identity

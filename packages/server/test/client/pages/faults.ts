@@ -10,7 +10,7 @@ import * as BrowserClient from "../../../src/BrowserClient.ts"
 import { OpenWebSocket } from "../../../src/client/transport/webSocketTransport.ts"
 import type { Cluster } from "../simulation/Cluster.ts"
 import { during, hoursPass, isolate } from "../simulation/faults.ts"
-import { apis, type Conditions, login } from "./board.ts"
+import { apis, type Conditions, loginOfOperator } from "./board.ts"
 import { type Edit, type Release, users } from "./model.ts"
 import { openWebSocket, type Page, type Surroundings } from "./Page.ts"
 
@@ -139,7 +139,7 @@ const ofLoad = {
 
 const ofUsers = {
   "member removed": removeMember,
-  "user disconnected": (_, { page }) => login.disconnect(page.visit.user),
+  "user disconnected": (_, { page }) => loginOfOperator.disconnect(page.visit.user),
   "change of user": (_, { page }) => Effect.sync(() => page.logIn(otherUser(page))),
   // Before its first connection, a page can't know whose edits it has.
   "login in another tab": ({ network }, { choose, lasts, page }) =>
