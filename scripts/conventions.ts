@@ -28,7 +28,7 @@ const privateClasses =
 
 /** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
 const ownState =
-  "lastKey loggedWarnings classNames databaseIds nestingKeys loaded usedBytes absent descriptions codecs last " +
+  "lastKey classNames databaseIds nestingKeys loaded usedBytes absent descriptions codecs last " +
   "problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
   "fieldNumbers lastFieldNumber " +
   "contentsByValue maskPrefixes noKeys noCells noEntries noStamps scripts lastSent quietUntilMillis atExit " +

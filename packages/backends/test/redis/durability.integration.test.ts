@@ -3,6 +3,7 @@ import { createClient } from "redis"
 import { assert, expect, it } from "@effect/vitest"
 import { Effect, Logger } from "effect"
 import { IsTenant } from "@weft/domain/internal/DefaultLimits"
+import { collectGarbage } from "@weft/domain/test/collectGarbage"
 import { aofStateOf } from "../../src/internal/redis/appendOnlyFile.ts"
 import type * as RedisBackend from "../../src/RedisBackend.ts"
 import { until } from "../services/kit.ts"
@@ -127,4 +128,22 @@ withRedis("a Redis that does not sync each commit", () => {
       )
     }).pipe(logTo(lines))
   })
+})
+
+withRedis("a given client", () => {
+  it.live("is not kept in memory after its store has closed", () =>
+    Effect.gen(function* () {
+      const { url } = yield* serverOf({ appendfsync: "everysec" })
+      const openOnce = Effect.suspend(() => {
+        const client = createClient({ url })
+        return Effect.as(Effect.scoped(open({ client })), new WeakRef(client))
+      })
+      const client = yield* openOnce
+      const isGone = async () => {
+        collectGarbage()
+        return client.deref() === undefined || undefined
+      }
+      yield* Effect.promise(() => until("the collection of the client", isGone))
+    })
+  )
 })

@@ -11,6 +11,7 @@ import { fromQuery } from "../../Settings.ts"
 import { decodeUrl, reveal, splitUrl, withoutPassword } from "../shared/urlSecrets.ts"
 import { userClientKind, userClientSettings } from "./connections/clients.ts"
 import { keysOf } from "./keys.ts"
+import { knownServer } from "./knownServers.ts"
 import { type Certificates, nodeUrls, type OwnClient, RedisSettings, settingsOfUrl } from "./settings.ts"
 
 /** Give either `url` or `client`. */
@@ -129,7 +130,7 @@ export const locate = Effect.fnUntraced(function* (location: Location) {
   return {
     database: client === undefined ? Number(new URL(urls[0]!).pathname.slice(1)) : userClientSettings(client).database,
     storeLabel: `namespace "${namespace}" on ${serverLabel}`,
-    server: client ?? serverLabel,
+    server: knownServer(client ?? serverLabel),
     keys: keysOf(namespace, keyPrefix),
     target: {
       urls,

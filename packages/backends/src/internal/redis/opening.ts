@@ -2,7 +2,6 @@
 import { setTimeout as sleep } from "node:timers/promises"
 import type * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
-import { sharedByCopies } from "@weft/domain/internal/copies"
 import { IsTenant } from "@weft/domain/internal/DefaultLimits"
 import { denied } from "@weft/domain/internal/errors"
 import { RequiresDurability } from "@weft/domain/internal/RequiresDurability"
@@ -12,6 +11,7 @@ import { defaultOpenMillis } from "../shared/openTimeout.ts"
 import { aofRefusal, waitReasons } from "./appendOnlyFile.ts"
 import type { Connection } from "./connections/Connection.ts"
 import type { Settings } from "./connections/Health.ts"
+import type { KnownServer } from "./knownServers.ts"
 import { evictionAdvice, mayEvictStore } from "./memoryProblems.ts"
 import { failureOf, isTransient, NotSent, toStoreError } from "./redisError.ts"
 
@@ -60,13 +60,7 @@ export const checkSettings = Effect.fnUntraced(function* (connection: Connection
   return settings
 })
 
-/**
- * The servers on which this process has found an append-only file. Tenants open and close all the time, so refusing
- * them later would take a running process down. A new tenant is checked: it may be on another node of a cluster.
- */
-const acceptedServers = /* @__PURE__ */ sharedByCopies("acceptedRedisServers", () => new Set<unknown>())
-
-/** Rejects a server without an append-only file, and waits for one that is unfinished. `server` is its URL or client. */
+/** Rejects a server without an append-only file, and waits for one that is unfinished. */
 export const requireAof = Effect.fnUntraced(function* (
   connection: Connection,
   { aof }: Settings,
@@ -74,10 +68,12 @@ export const requireAof = Effect.fnUntraced(function* (
     durability,
     server,
     ...opening
-  }: Opening & { readonly durability: Durability | undefined; readonly server: unknown }
+  }: Opening & { readonly durability: Durability | undefined; readonly server: KnownServer }
 ) {
   if (durability !== undefined || !(yield* RequiresDurability)) return
-  if ((yield* IsTenant) && connection.hasStore && acceptedServers.has(server)) return
+  // Tenants open and close all the time, so refusing them later would take a running process down. A new tenant is
+  // checked: it may be on another node of a cluster.
+  if ((yield* IsTenant) && connection.hasStore && server.isAccepted) return
   const readState = Effect.tryPromise(async () => {
     const state = await connection.health.readAof()
     if (state === "on" || state === "off") return state
@@ -89,5 +85,5 @@ export const requireAof = Effect.fnUntraced(function* (
   const openMillis = Math.max(opening.openMillis, aof === "unfinished" ? defaultOpenMillis : 0)
   if (aof !== "on" && (yield* retryWhileUnreachable(readState, { ...opening, openMillis })) === "off")
     return yield* Effect.fail(aofRefusal(opening.storeLabel))
-  acceptedServers.add(server)
+  server.isAccepted = true
 })
