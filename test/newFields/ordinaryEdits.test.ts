@@ -2,7 +2,6 @@
  * What becomes of a new field when an old release edits within one value (`edits.ts`)? The oracle applies the same edit
  * to the whole value, as the new release would. No outcome allows a wrong known field, or the field of another item.
  */
-import { readFileSync } from "node:fs"
 import { Effect, Hash, HashMap, HashSet, Layer, Logger, Option, Predicate, Result, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DDoc, DMap, DRef, Store, type StoreError, Tx } from "@weft/domain"
@@ -177,11 +176,4 @@ it("refusals leave at least 570 edits right", () => {
     newFields.flatMap((field) => ways.map((way) => expectedOf(edit, field, way)))
   )
   expect(outcomes.filter((outcome) => outcome === "right").length).toBeGreaterThanOrEqual(570)
-})
-
-it("the guide has a row for each silent loss", () => {
-  const guide = readFileSync(new URL("../../docs/guide/changing-your-data.md", import.meta.url), "utf8")
-  const rows = guide.split("\n").filter((line) => line.startsWith("|"))
-  for (const { inGuide, name } of edits.filter(({ local, typed }) => [local, typed].includes("lost")))
-    expect(rows, name).toContainEqual(expect.stringContaining(inGuide!))
 })

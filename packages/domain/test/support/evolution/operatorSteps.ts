@@ -197,7 +197,7 @@ const move = Effect.fnUntraced(function* (world: World, process: Process) {
   const lines = Result.getOrThrow(yield* world.attempt(process, text, exported, true))
   world.count(text)
   const target = yield* world.openStore(backends[1])
-  // Releases without its unique index may have written duplicates, which that program must refuse to import.
+  // Releases without its unique index may have written duplicates, which that program's import would refuse.
   const importsByProgram = model.promises(process.release) && !hasDuplicates(world, process) && random.chance(0.5)
   const collections = importsByProgram
     ? [world.kind.make(name, process.release).collection]
