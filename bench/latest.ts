@@ -92,7 +92,7 @@ export const keep = (name: string, workloads: ReadonlyArray<string>, results: Re
   writeFileSync(data, lines.map((line) => `${JSON.stringify(line)}\n`).join(""))
   const text = `# Latest results
 
-After \`npm ci\`, \`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. A speed is the median of three runs, or their range if they differ by over a fifth. Benchmarks without a row have not been measured with today's engine. \`latest.jsonl\` has all counts, and the versions.
+After \`npm ci\`, \`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. A speed is the median of three runs, or their range if they differ by over a fifth. Rows come from different runs and machines, so compare only ratios. Benchmarks without a row have not been measured with today's engine. \`latest.jsonl\` has all counts, and the versions.
 
 | benchmark | workload | Weft | peer | speed over the peer | speed over the limit | goal | counts (the peer's) | measured |
 | --- | --- | --- | --- | --- | --- | --- | --- | --- |

@@ -26,7 +26,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # A change runs the steps of `.ci/run`. All other events run each project.
+        # A change runs the projects of `.ci/run` in full. All other events run each project.
         step: >-
           ${{ fromJSON((github.event_name == 'pull_request' || github.event_name == 'push' && github.ref_type != 'tag')
           && '["check","quick","long","integration","simulation","cheap"]'

@@ -59,7 +59,7 @@ export const cheap = {
 export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
 
 /**
- * Long files of CI's projects that only `--all` runs, so that `.ci/run` keeps its time limit. It keeps the broadest
+ * Long files of CI's projects that a plain `.ci/run` leaves out, to stay in its time limit. It keeps the broadest
  * test of each subject, such as `test/swarm` and the histories of leases, workflows and typed clients.
  */
 export const leftToAll = [
