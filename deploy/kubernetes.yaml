@@ -71,7 +71,7 @@ spec:
                   app.kubernetes.io/name: weft
       containers:
         - name: weft
-          image: weft:0.1.0
+          image: weft:0.2.0-dev
           env:
             - name: POD
               valueFrom:

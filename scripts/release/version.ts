@@ -14,14 +14,16 @@ const occurrences: ReadonlyArray<{ readonly files: RegExp; readonly before: RegE
   { files: /^docs\//, before: /\/weft-([a-z]+-)?/ }
 ]
 
-/** Returns the file with `version` in place of Weft's. Throws for a prerelease, which the workflow can't publish. */
+/** Returns the file with `version` in place of Weft's. Between releases, a version ends in `-dev`. */
 export const withVersion = ({ path, text }: Source, version: string): Source => {
-  if (!/^(0|[1-9]\d*)(\.(0|[1-9]\d*)){2}$/.test(version)) {
-    throw new Error(`The version "${version}" is not three numbers. No file was changed. Give one such as 1.2.3.`)
+  if (!/^(0|[1-9]\d*)(\.(0|[1-9]\d*)){2}(-dev)?$/.test(version)) {
+    throw new Error(
+      `The version "${version}" is not three numbers. No file was changed. Give one such as 1.2.3 or 1.2.3-dev.`
+    )
   }
   const patterns = occurrences
     .filter(({ files }) => files.test(path))
-    .map(({ before }) => new RegExp(`(${before.source})\\d+\\.\\d+\\.\\d+`, "g"))
+    .map(({ before }) => new RegExp(`(${before.source})\\d+\\.\\d+\\.\\d+(?:-dev)?`, "g"))
   return { path, text: patterns.reduce((all, pattern) => all.replace(pattern, (_, start) => start + version), text) }
 }
 

@@ -14,7 +14,7 @@ const rootManifest = JSON.parse(fileAt("package.json").text)
 
 it("every file has the current weftVersion, and the changelog has a section for it", () => {
   expect(pathsOf(all.filter((source) => withVersion(source, weftVersion).text !== source.text))).toEqual([])
-  expect(fileAt("CHANGELOG.md").text.split("\n")).toContain(`## ${weftVersion}`)
+  expect(/^## (\S+)/m.exec(fileAt("CHANGELOG.md").text)?.[1]).toBe(weftVersion)
 })
 
 it("after a version bump, the old version remains only in historical files such as the changelog", () => {
@@ -34,6 +34,14 @@ it("in the lock file, only Weft's packages get the new version", () => {
   const workspaces = Object.keys(lock.packages).filter((path) => !/node_modules\/|^dist\//.test(path))
   for (const entry of [expected, ...workspaces.map((path) => expected.packages[path])]) entry.version = "98.76.54"
   expect(JSON.parse(withVersion({ path: "package-lock.json", text }, "98.76.54").text)).toEqual(expected)
+})
+
+it.each([
+  ["1.2.3-dev", "1.2.3"],
+  ["1.2.3", "1.3.0-dev"]
+])("replaces %s by %s", (from, to) => {
+  const source = { path: "docs/install.md", text: `../weft-${from}.tgz` }
+  expect(withVersion(source, to).text).toBe(`../weft-${to}.tgz`)
 })
 
 it.each(["", "v1.2.3", "1.2", "1.02.3", "1.2.3-rc.1"])("refuses the version %j", (version) => {
