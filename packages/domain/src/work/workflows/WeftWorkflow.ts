@@ -70,7 +70,7 @@ import { Executions, now, sleepOf } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { labellingItems } from "./stored/itemMembers.ts"
 import { takenItems } from "./stored/items.ts"
-import { repairLines } from "./stored/openLimits.ts"
+import { repairOnce } from "./stored/openLimits.ts"
 import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
 import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
@@ -373,7 +373,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
       const queue = executions.queue(workflow._tag)
       const sharing: SharingOptions = { concurrency, grace, fairPriority, prefetch: 0 }
       yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
-      yield* Effect.forkScoped(forever(repairLines(executions, workflow._tag)))
+      yield* Effect.forkScoped(forever(repairOnce(executions, workflow._tag)))
     },
     Effect.provideService(Store, store)
   )

@@ -247,7 +247,7 @@ export const Entry = Schema.Struct({
       open: Schema.optionalKey(Schema.Struct({ key: Schema.String, max: Schema.Int, onFull: OnFull }))
     })
   ),
-  /** In `start`: its position in the line of its open key (`openLimits.ts`). In a result: the one that it has left, or -1. */
+  /** In `start`: its position in the line of its open key (`openLimits.ts`). In a result of 2f76a096e: -1 after a skip. */
   position: Schema.optionalKey(Schema.Int),
   /** Only in `start`: the payload of an execution that has had to wait for its key, and has not run. `value` is `null`. */
   withheld: Schema.optionalKey(Schema.Json),

@@ -3,22 +3,16 @@
  * (`Places.ts`) in the transaction that starts it, and leaves in the one that ends it.
  *
  * One that must wait has a delayed job, and its payload is *withheld*: `start` has it in another field until the first
- * run after its admission. A worker of a release without this limit can't read such a payload. So whatever wakes the
- * job, that worker only sets it aside.
+ * run after its admission. So whatever wakes the job, its run sees in the journal that it must check its place first.
  *
- * Such a worker does run admitted executions, and ends them without freeing their places. These places are *stale*,
- * and `repairLines` removes them.
+ * A store may have *stale* places, whose executions 8045a955e has ended. It knew nothing of places.
  */
-import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
-import * as Stream from "effect/Stream"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type * as DMap from "../../../data/collections/map/DMap.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
-import { listen } from "../../../stm/waiting/listen.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { type Entry, isWithheld, type Key, type Ref, waitForKey, withPayload } from "./entries.ts"
 import type { Line, Placed, PlaceKey, Places } from "./Places.ts"
@@ -51,9 +45,6 @@ interface Executions {
 
 /** How many places one transaction interrupts or repairs. */
 const pageSize = 100
-
-/** After a check of all places, the next one waits this many times as long as it took. */
-const restFactor = 20
 
 const keyOf = ([workflow]: Ref, start: Entry | undefined): PlaceKey | undefined =>
   start?.position === undefined
@@ -219,42 +210,18 @@ export const interruptLine = Effect.fnUntraced(function* (
   return ids.toReversed()
 })
 
-const repairAll = Effect.fnUntraced(function* (executions: Executions, workflow: string) {
+/**
+ * Frees the stale places of a workflow, once for each store. The journal records that under the empty id, which no
+ * execution has.
+ */
+export const repairOnce = Effect.fnUntraced(function* (executions: Executions, workflow: string) {
+  const [{ journal, places }, done] = [executions, [workflow, "", "sent", "places repaired"] as const]
+  if (Option.isNone(yield* places.map.first({ prefix: [workflow] })) || (yield* journal.has(done))) return
   const repairPage = Effect.fnUntraced(function* (cursor: string | undefined) {
-    const { entries, next } = yield* executions.places.map.page({ prefix: [workflow], cursor, limit: pageSize })
+    const { entries, next } = yield* places.map.page({ prefix: [workflow], cursor, limit: pageSize })
     yield* freeStale(executions, entries)
+    if (next === undefined) yield* journal.set(done, { at: 0, value: null })
     return next
   }, Tx.transact)
   for (let cursor = yield* repairPage(undefined); cursor !== undefined;) cursor = yield* repairPage(cursor)
 })
-
-/** Frees the place of an execution that has ended. Returns `false` if it has been removed or started again since. */
-const repairOne = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
-  const reads = [executions.results.has(ref), executions.entry(ref, "start")] as const
-  const [hasEnded, start] = yield* Effect.all(reads, { concurrency: 2 })
-  if (hasEnded) yield* leave(executions, ref, start)
-  return hasEnded && start !== undefined
-}, Tx.transact)
-
-/**
- * Removes the stale places of a workflow, for as long as it runs. It does nothing until the workflow has a place. Then
- * it checks all places once, and follows the results, of which it ignores those that have freed their places. If it has
- * missed results, or an execution is gone before its key is known, it checks all places again. That runs beside the
- * results, so that it can't make them fall behind, and many causes share one check.
- */
-export const repairLines = Effect.fnUntraced(function* (executions: Executions, workflow: string) {
-  const { places, results } = executions
-  yield* Tx.transact(Effect.flatMap(places.map.first({ prefix: [workflow] }), (it) => Tx.check(Option.isSome(it))))
-  const [changes, isDue] = [yield* listen(results.changes()), Latch.makeUnsafe(true)]
-  const follow = Stream.runForEach(changes, (change) => {
-    if (change._tag === "Gap") return isDue.open
-    if (change._tag !== "Added" || change.key[0] !== workflow || change.value.position !== undefined) return Effect.void
-    return Effect.flatMap(repairOne(executions, change.key), (isDone) => (isDone ? Effect.void : isDue.open))
-  })
-  const checkAll = Effect.gen(function* () {
-    yield* isDue.whenOpen(isDue.close)
-    const [took] = yield* Effect.timed(repairAll(executions, workflow))
-    yield* Effect.sleep(Duration.times(took, restFactor))
-  })
-  yield* Effect.raceFirst(follow, Effect.forever(checkAll))
-}, Effect.scoped)

@@ -1,7 +1,8 @@
 /** Children and successors under a limit on open executions. `lines.ts` has the harness. */
 import { assert } from "@effect/vitest"
 import { Effect } from "effect"
-import { scenario, signal, sleep, step } from "../../../support/workflows/support.ts"
+import * as Tx from "../../../../src/stm/Tx.ts"
+import { executions, scenario, signal, sleep, step } from "../../../support/workflows/support.ts"
 import { inOrder, inParallel, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
 import { range } from "./shop.ts"
 import { aMinute, type Lines, openLines, places, usual } from "./lines.ts"
@@ -97,3 +98,12 @@ for (const onFull of ["wait", "skip", "interrupt"] as const)
       ]
     )
   })
+
+law("a child that starts again frees its own stale place", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { max: 2 }, { workflow: "Child" })
+  const parent = yield* scenario(() => shop.workflow.execute({ key: "a" }), { halts: true })
+  const failure = { cause: [{ error: "no" }] }
+  const fail = Tx.transact(executions.end(["Child", shop.app.id], failure, "failure", { at: 0, value: null }))
+  yield* inOrder(parent.work, parent.start, wait3s, fail, wait3s, parent.resume, wait3s)
+  assert.deepStrictEqual([yield* shop.states("a"), yield* places.size], [["ready"], 1])
+})

@@ -7,7 +7,7 @@ import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, loggedStep, signal, step } from "../../../support/workflows/support.ts"
-import { inOrder, inParallel, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
+import { inOrder, inParallel, law, makeOutage, resumeWith, wait3s, type WorkflowCode } from "../laws.ts"
 import { makeGauge, openShop, range } from "./shop.ts"
 import { aMinute, found, type Lines, type Open, openLines, places, usual } from "./lines.ts"
 
@@ -207,4 +207,39 @@ law("an execution that has waited for its key also keeps to its group", function
   )
   yield* inOrder(shop.startMany("a", 2), shop.startMany("b", 2), shop.app.work, aMinute)
   assert.deepStrictEqual([log, gauge.most], [["a 0", "b 0", "a 1", "b 1"], 1])
+})
+
+law("a waiting execution whose place is lost joins its line again at a resume", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  yield* inOrder(shop.startAll("a 0", "a"), shop.app.work, wait3s, places.clear, shop.startAll("a 1", "a 2"))
+  yield* inOrder(resumeWith(shop.app), shop.go("a 0"), wait3s)
+  assert.deepStrictEqual(
+    [log, yield* shop.listed({ key: "a" })],
+    [
+      ["a 0", "a 1"],
+      ["a 1", "a 2", "a"]
+    ]
+  )
+})
+
+/** Ends an execution as 8045a955e did, which left its place. */
+const endAndKeepPlace = (id: string) =>
+  Tx.transact(executions.end(["Law", id], { value: null }, "success", { at: 0, value: null }))
+
+law("the first worker frees the stale places of a store, and later ones don't look again", function* ({ log }) {
+  const shop = yield* openLines(usual(log))
+  const end = shop.withId(endAndKeepPlace)
+  yield* Effect.forEach(range(100), (i) => inOrder(shop.start(`${i}`), end(`${i}`)))
+  yield* inOrder(shop.startMany("a", 4), end("a 0"), end("a 1"), shop.withId((id) => inspect.remove(found, id))("a 1"))
+  yield* inOrder(shop.app.work, wait3s)
+  assert.deepStrictEqual([log, yield* places.size], [["a 2"], 2])
+  yield* inOrder(end("a 2"), shop.app.work, wait3s)
+  assert.deepStrictEqual([log, yield* places.size], [["a 2"], 2])
+})
+
+law("a start frees a stale place without a worker", function* ({ log }) {
+  const shop = yield* openLines(usual(log), { onFull: "skip" })
+  yield* inOrder(shop.start("a 0"), shop.withId(endAndKeepPlace)("a 0"), shop.start("a 1"))
+  yield* inOrder(shop.withId((id) => inOrder(endAndKeepPlace(id), inspect.remove(found, id)))("a 1"), shop.start("a 1"))
+  assert.deepStrictEqual([yield* shop.states("a 1"), yield* places.size], [["ready"], 1])
 })
