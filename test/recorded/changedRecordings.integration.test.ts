@@ -31,16 +31,18 @@ const repository = () => {
   commit()
   const since = git("rev-parse", "HEAD").trim()
   const remove = (path: string) => fs.rmSync(join(directory, path), { recursive: true })
-  return { write, remove, commit, changed: () => changedRecordings(directory, since) }
+  return { write, remove, commit, changed: () => changedRecordings(directory, since, ["old", "new"]) }
 }
+
+const folders = ["0.1.0", ...releases.map(({ name }) => name)]
 
 describeUnless(withoutHistory(), "the recordings", () => {
   it("are as they were first committed", () => {
-    expect(changedRecordings(import.meta.dirname, released[0]!)).toEqual([])
+    expect(changedRecordings(import.meta.dirname, released[0]!, folders)).toEqual([])
   })
 
-  it("are named after released commits", () => {
-    expect(["0.1.0", ...releases.map(({ name }) => name)]).toEqual(expect.arrayContaining(Recordings.releases))
+  it("have one folder for each released commit", () => {
+    expect(Recordings.releases.toSorted()).toEqual(folders.toSorted())
   })
 
   it("may get a new folder, and the code beside them may change", () => {

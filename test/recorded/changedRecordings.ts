@@ -3,9 +3,13 @@ import { execFileSync } from "node:child_process"
 
 /**
  * Lists each file that differs from the first commit with its folder, in `HEAD` or in the working tree. Commits before
- * `since` don't count. `directory` contains the folders.
+ * `since` don't count. `directory` contains the folders. Only those that are `kept` count.
  */
-export const changedRecordings = (directory: string, since: string): ReadonlyArray<string> => {
+export const changedRecordings = (
+  directory: string,
+  since: string,
+  kept: ReadonlyArray<string>
+): ReadonlyArray<string> => {
   const git = (...args: ReadonlyArray<string>) =>
     execFileSync("git", args, { cwd: directory, encoding: "utf8" }).split("\n").filter(Boolean)
   const firstCommits = new Map<string, string>()
@@ -14,7 +18,7 @@ export const changedRecordings = (directory: string, since: string): ReadonlyArr
     ...git("rev-list", "--reverse", "--topo-order", "--full-history", `${since}..HEAD`, "--", ".")
   ])
     for (const folder of git("ls-tree", "-d", "--name-only", commit))
-      if (!firstCommits.has(folder)) firstCommits.set(folder, commit)
+      if (kept.includes(folder) && !firstCommits.has(folder)) firstCommits.set(folder, commit)
   const diff = ["diff", "--name-only", "--no-renames", "--relative"]
   const changed = [...firstCommits].flatMap(([folder, first]) => [
     ...git(...diff, first, "HEAD", "--", folder),

@@ -1,4 +1,5 @@
 /** Records what a client sends to a server, from its handshake on, and sends it again to another server. */
+import { once } from "node:events"
 import * as net from "node:net"
 import { Context, Effect, Layer, Schedule } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
@@ -71,3 +72,12 @@ export const replayClient = Effect.fnUntraced(function* (recorded: Buffer) {
   }
   return backend
 })
+
+/** Returns what a server responds to the first message of a recorded client. */
+export const greet = Effect.fnUntraced(function* (recorded: Buffer) {
+  const socket = net.connect((yield* server).port, "127.0.0.1")
+  yield* Effect.addFinalizer(() => Effect.sync(() => socket.destroy()))
+  const [first]: ReadonlyArray<Step> = JSON.parse(recorded.toString())
+  socket.write(first![1], "hex")
+  return String(yield* Effect.promise(() => once(socket, "data")))
+}, Effect.scoped)

@@ -19,6 +19,7 @@ import { type CephCluster, startCeph } from "../../packages/backends/test/servic
 import { runProgram, startPostgres } from "../../packages/backends/test/services/postgres.ts"
 import { serverOf } from "../../packages/backends/test/redis/support.ts"
 import { directory } from "../../packages/server/test/support/serveProcess.ts"
+import * as Additions from "./additions.ts"
 import { recordClient, replayClient } from "./client.ts"
 import { checkCollections, checkTuples, collections, fill } from "./contents.ts"
 import { checkWorkflow, startWorkflow } from "./workflow.ts"
@@ -32,7 +33,8 @@ export interface Recording {
   readonly open: (bytes: Buffer) => Work<Layer.Layer<Backend, unknown>>
 }
 
-const fillAll = Effect.andThen(fill, startWorkflow)
+const allCollections = [...collections, ...Additions.collections]
+const fillAll = Effect.all([fill, startWorkflow, Additions.fill, Additions.startWorkflows])
 const fillOn = <E>(backend: Layer.Layer<Backend, E>) => Effect.provide(fillAll, Store.layer(backend))
 
 /** A store in files of one folder. They are kept as one JSON object. */
@@ -126,8 +128,8 @@ export const recordings = {
     (bytes) => Backup.restore(Stream.succeed(bytes))
   ),
   export: ofCopies(
-    Effect.map(Stream.mkString(Archive.export(collections)), (text) => Buffer.from(text)),
-    (bytes) => Stream.runDrain(Archive.import(collections, Stream.succeed(bytes.toString())))
+    Effect.map(Stream.mkString(Archive.export(allCollections)), (text) => Buffer.from(text)),
+    (bytes) => Stream.runDrain(Archive.import(allCollections, Stream.succeed(bytes.toString())))
   ),
   client: { record: recordClient, open: replayClient },
   redis,
@@ -135,11 +137,20 @@ export const recordings = {
   ceph
 } satisfies Record<string, Recording>
 
-/** The folders of recordings. Each but `0.1.0` has the name of the released commit that wrote it. */
+/**
+ * The folders of recordings. Each has the name of the released commit that wrote it, except `0.1.0`. That one came with
+ * 634d63edc, and was written a few hours before it.
+ */
 export const releases = fs
   .readdirSync(import.meta.dirname, { withFileTypes: true })
   .filter((entry) => entry.isDirectory())
   .map(({ name }) => name)
+
+export const bytesOf = (folder: string, name: string): Buffer =>
+  gunzipSync(fs.readFileSync(resolve(import.meta.dirname, folder, `${name}.gz`)))
+
+/** The folders that lack what `additions.ts` writes. */
+const beforeAdditions = new Set(["0.1.0", "634d63edc", "8045a955e"])
 
 /** Rejects unless this version can read a recording in a folder, and write to its store. */
 export const checkRecording = (folder: string, name: string): Promise<void> => {
@@ -149,8 +160,11 @@ export const checkRecording = (folder: string, name: string): Promise<void> => {
     if (name !== "export") yield* checkTuples
     // The calls of a worker have no fixed order, so the recorded client runs none.
     if (name !== "export" && name !== "client") yield* checkWorkflow
+    if (name === "client" || beforeAdditions.has(folder)) return
+    yield* Additions.checkCollections
+    if (name !== "export") yield* Additions.checkWorkflows
   })
-  return open(gunzipSync(fs.readFileSync(resolve(import.meta.dirname, folder, `${name}.gz`)))).pipe(
+  return open(bytesOf(folder, name)).pipe(
     Effect.flatMap((backend) => Effect.provide(check, Store.layer(backend))),
     Effect.scoped,
     Effect.provideService(References.MinimumLogLevel, "Error"),

@@ -1,21 +1,12 @@
 /** Runs one step of `jobs.processes.test.ts` under a release, and prints its result as JSON. */
-import { Cron, Effect, Layer, Logger, Schedule, Schema } from "effect"
-import { SocketServer } from "effect/socket"
+import { Cron, Effect, Logger, Schedule, Schema } from "effect"
 import { TestClock } from "effect/testing"
 import { Backends } from "@weft/backends"
 import { DJobs, Store } from "@weft/domain"
-import { Client, Collections } from "@weft/server"
-import * as StoreServer from "@weft/server/StoreServer"
 
-const api = {
-  prices: DJobs.make("prices", { value: Schema.Int, retry: Schedule.forever }),
-  bills: DJobs.make("bills", { value: Schema.Null })
-}
+const prices = DJobs.make("prices", { value: Schema.Int, retry: Schedule.forever })
+const bills = DJobs.make("bills", { value: Schema.Null })
 const [step, url, given] = process.argv.slice(2) as [string, string, string]
-const isClient = url.startsWith("weft:")
-// The remote handles have the same methods. They need the client where the others need a store.
-const { bills, prices } = isClient ? (Collections.remote(api) as unknown as typeof api) : api
-const layer = isClient ? Client.layer(api, url) : Store.layer(Backends.layer(url))
 
 const hour = 3_600_000
 const atHour = (self: Effect.Effect<unknown, unknown>) =>
@@ -26,7 +17,6 @@ const print = (result: unknown) => Effect.sync(() => console.log(JSON.stringify(
 const steps: Record<string, Effect.Effect<unknown, unknown, any>> = {
   replace: prices.add(Number(given), { id: "tea", onDuplicate: "replace" }),
   fail: Effect.flip(prices.process((_, run) => Effect.fail(run.idempotencyKey))),
-  revive: Effect.andThen(prices.cancel("tea"), prices.retry("tea")),
   repeat: Effect.andThen(
     bills.repeat("daily", Cron.parseUnsafe("0 9 * * *"), null, { start: "2131-01-06T12:00Z" }),
     Effect.map(bills.schedules(), ([daily]) => new Date(daily!.nextMillis))
@@ -34,17 +24,12 @@ const steps: Record<string, Effect.Effect<unknown, unknown, any>> = {
   // The clock of these steps shows the given hour of 1970.
   catchUp: Effect.as(bills.repeat("hourly", "1 hour", null, { catchUp: "1 day" }), null),
   postpone: bills.process((_, run) => Effect.as(run.postpone(1), null)),
-  bill: bills.process((_, run) => Effect.succeed(run.scheduledMillis! / hour)),
-  serve: Effect.gen(function* () {
-    const server = yield* Layer.build(StoreServer.layerWith(api, { port: 0 }))
-    yield* print(`weft://${(yield* Effect.provide(SocketServer.SocketServer, server)).address}`)
-    return yield* Effect.never
-  })
+  bill: bills.process((_, run) => Effect.succeed(run.scheduledMillis! / hour))
 }
 
 await Effect.flatMap(steps[step] as Effect.Effect<unknown, unknown>, print).pipe(
   Effect.scoped,
-  Effect.provide([layer as Layer.Layer<never, unknown>, Logger.layer([])]),
+  Effect.provide([Store.layer(Backends.layer(url)), Logger.layer([])]),
   (self) => (["catchUp", "postpone", "bill"].includes(step) ? atHour(self) : self),
   Effect.runPromise
 )

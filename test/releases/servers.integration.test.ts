@@ -1,7 +1,6 @@
-/** Servers are upgraded first: they serve older clients, and a client that needs more than its server has is refused. */
+/** Servers are upgraded first: they serve the latest release, and a client that needs more than its server has is refused. */
 import { expect, it } from "vitest"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
-import type { Access } from "./app/access.ts"
 import type { AppProcess } from "./AppProcess.ts"
 import { misunderstandings } from "./messages.ts"
 import { current, latest, oldest, releases, withoutHistory } from "./Release.ts"
@@ -22,15 +21,12 @@ describeUnless(withoutHistory(), "clients and servers of two releases", () => {
     expect(found).toContainEqual(expect.stringContaining("notices.done request.millis"))
   })
 
-  it(`a new server serves a subscriber of ${oldest.name}`, async (test) => {
+  it("a new server refuses a client of 8045a955e", async (test) => {
     const { prefix, start } = siteOf(test)
-    const client = start(oldest)
-    const typed: Access = {
-      by: "typed client",
-      url: await start(current).call("grantAndServe", direct(`${prefix}main`))
-    }
-    await client.call("write", typed, "subscriber", "first")
-    await client.call("finish", typed, "subscriber", ["first"])
+    const client = start(releases[1]!)
+    const url = await start(current).call("grantAndServe", direct(`${prefix}main`))
+    for (const by of ["RemoteStore", "typed client"] as const)
+      expect(await client.call("connect", { by, url })).toMatch(/Denied.*Upgrade Weft on the client/)
   })
 
   it("a worker of the latest release runs the workflow that a new client starts, signals and awaits", async (test) => {
@@ -41,33 +37,31 @@ describeUnless(withoutHistory(), "clients and servers of two releases", () => {
     await Promise.all([awaited, start(latest).call("finish", store, "remote workflows", ["first"])])
   })
 
-  for (const release of [oldest, latest]) {
-    it(`a server of ${release.name} refuses a new client when it connects, or serves it fully`, async (test) => {
-      const { prefix, start } = siteOf(test)
-      const [server, client, store] = [start(release), start(current), direct(`${prefix}main`)]
-      const url = await server.call("grantAndServe", store)
-      const [user, typed] = [{ by: "RemoteStore", url } as const, { by: "typed client", url } as const]
-      const refusals = [await client.call("connect", user), await client.call("connect", typed)]
-      if (refusals.every((refusal) => refusal === undefined)) {
-        const batches: Array<string> = []
-        for (const [access, selection] of [
-          [user, "of a user"],
-          [typed, "of a typed client"]
-        ] as const) {
-          batches.push(access.by)
-          await server.call("write", store, selection, access.by)
-          // Each call has a connection of its own, so they compete as processes do.
-          await Promise.all(Array.from({ length: 4 }, () => client.call("finish", access, selection, batches)))
-        }
-        expect(await compare(client, server)).toEqual([])
-      } else {
-        for (const refusal of refusals) expect(refusal).toMatch(/Denied.*Upgrade Weft on the server/)
-        await server.call("write", store, "crowd", "first")
-        for (const access of [user, typed])
-          await expect(client.call("finish", access, "crowd", ["first"])).rejects.toThrow("Upgrade Weft on the server")
-        await server.call("inspect", store, "crowd", "first")
-        await server.call("finish", store, "crowd", ["first"])
+  it(`a server of ${latest.name} refuses a new client when it connects, or serves it fully`, async (test) => {
+    const { prefix, start } = siteOf(test)
+    const [server, client, store] = [start(latest), start(current), direct(`${prefix}main`)]
+    const url = await server.call("grantAndServe", store)
+    const [user, typed] = [{ by: "RemoteStore", url } as const, { by: "typed client", url } as const]
+    const refusals = [await client.call("connect", user), await client.call("connect", typed)]
+    if (refusals.every((refusal) => refusal === undefined)) {
+      const batches: Array<string> = []
+      for (const [access, selection] of [
+        [user, "of a user"],
+        [typed, "of a typed client"]
+      ] as const) {
+        batches.push(access.by)
+        await server.call("write", store, selection, access.by)
+        // Each call has a connection of its own, so they compete as processes do.
+        await Promise.all(Array.from({ length: 4 }, () => client.call("finish", access, selection, batches)))
       }
-    })
-  }
+      expect(await compare(client, server)).toEqual([])
+    } else {
+      for (const refusal of refusals) expect(refusal).toMatch(/Denied.*Upgrade Weft on the server/)
+      await server.call("write", store, "crowd", "first")
+      for (const access of [user, typed])
+        await expect(client.call("finish", access, "crowd", ["first"])).rejects.toThrow("Upgrade Weft on the server")
+      await server.call("inspect", store, "crowd", "first")
+      await server.call("finish", store, "crowd", ["first"])
+    }
+  })
 })

@@ -36,15 +36,6 @@ export const messages: Feature = {
   work: () => Effect.flatMap(subscription, (billing) => billing.worker(({ value }) => count(value), graceful))
 }
 
-/** The same messages, for a subscriber without `worker`. */
-export const messagesOneByOne: Feature = {
-  ...messages,
-  work: () =>
-    Effect.flatMap(subscription, (billing) =>
-      Effect.uninterruptible(Effect.forEach(notices, () => billing.process(({ value }) => count(value))))
-    )
-}
-
 export const tuples: Feature = {
   tasks: ["tuple 1", "tuple 2"],
   write: (batch) =>

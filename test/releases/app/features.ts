@@ -4,7 +4,7 @@ import { until } from "../../../packages/domain/test/support/until.ts"
 import { denial } from "./access.ts"
 import { Handles } from "./api.ts"
 import { data, functions } from "./data.ts"
-import { items, messages, messagesOneByOne, tuples } from "./deliveries.ts"
+import { items, messages, tuples } from "./deliveries.ts"
 import { type Feature, has } from "./Feature.ts"
 import { checkpoints, crowd, flows, jobs, results, schedules } from "./jobs.ts"
 import { locks } from "./locks.ts"
@@ -20,7 +20,6 @@ const selections = {
   "of a typed client": typed,
   "of an export": exported,
   "remote workflows": { remoteWorkflows },
-  subscriber: { messagesOneByOne },
   crowd: { crowd }
 }
 

@@ -66,7 +66,7 @@ export const workflows: Feature = {
     }).pipe(Effect.provide(engine))
 }
 
-/** Starts a server and its typed client. The releases up to 5880a7823 lack `ServerWorkflow`. */
+/** Starts a server and its typed client. 634d63edc and 8045a955e lack `ServerWorkflow`. */
 const remoteOrder = Effect.gen(function* () {
   const ServerWorkflow = yield* Effect.promise(() => import("@weft/server/ServerWorkflow"))
   const api = { order: ServerWorkflow.make(Order, { signals: { paid: Paid } }) }

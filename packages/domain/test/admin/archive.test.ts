@@ -45,7 +45,7 @@ const load = (content: string, options?: Archive.ImportOptions, into: typeof col
 describe("an export", () => {
   it("is readable JSON, one record per line", async () => {
     const lines = (await run(text)).split("\n")
-    expect(JSON.parse(lines[0]!)).toMatchObject({ weft: 1, collections: [{ name: "inbox" }, { name: "users" }] })
+    expect(JSON.parse(lines[0]!)).toMatchObject({ weft: 2, collections: [{ name: "inbox" }, { name: "users" }] })
     expect(lines.slice(1)).toEqual([
       '{"collection":"inbox"}',
       '{"value":"hello"}',
@@ -83,7 +83,7 @@ describe("an import refuses", () => {
     ["a record before any collection header", (all) => all.replace('{"collection":"inbox"}\n', ""), 2],
     ["an unknown collection", (all) => all.replace('{"collection":"users"}', '{"collection":"x"}'), 4],
     ["a collection twice", (all) => all.replace('{"key":"bob"', '{"collection":"users"}\n$&'), 6],
-    ["another format version", (all) => all.replace('"weft":1', '"weft":3'), 1],
+    ["another format version", (all) => all.replace('"weft":2', '"weft":3'), 1],
     ["another kind", (all) => all.replace('"kind":"DQueue"', '"kind":"DList"'), 1],
     ["another Schema", (all) => all.replace('"name":{"optional":false', '"nick":{"optional":false'), 1],
     ["a key of another type", (all) => all.replace('"key":"bob"', '"key":7'), 6],

@@ -1,11 +1,11 @@
 /** What is left of the errors of libraries, and of the application's own, when they are stored or logged. */
 import { inspect } from "node:util"
 import { DrizzleQueryError } from "drizzle-orm"
-import { Cause, Context, Data, DateTime, Effect, HashMap, Option, Redacted, Result, Schema } from "effect"
+import { Cause, Data, DateTime, Effect, HashMap, Option, Redacted, Result, Schema } from "effect"
 import { HttpClientError, HttpClientRequest, HttpClientResponse } from "effect/http"
 import { DatabaseError } from "pg"
 import { describe, expect, it } from "vitest"
-import { describeCause, messageOf, RemoteFailure } from "../../src/data/leases/describeCause.ts"
+import { describeCause, messageOf } from "../../src/data/leases/describeCause.ts"
 import { failureOf } from "../../src/work/jobs/stored/outputs/failureOf.ts"
 import { causeWithoutSecrets, errorWithoutSecrets, typedErrorWithoutSecrets } from "../../src/backend/withoutSecrets.ts"
 
@@ -126,12 +126,10 @@ it("survives cycles, long chains and getters that throw", () => {
   expect(errorWithoutSecrets(hostile)).toBe("Error without a readable message")
 })
 
-it("hides the credentials in a text that an older release has sent or stored", () => {
+it("hides the credentials in a text that an older release has stored", () => {
   const text = `Fields of Error: {"Authorization":"Bearer ${secret}"}`
   const hidden = 'Fields of Error: {"Authorization":"Bearer <redacted>"}'
   const texts = { message: text, cause: text }
-  const sent = Cause.annotate(Cause.fail("No"), Context.make(RemoteFailure, texts))
-  expect([messageOf(sent), describeCause(sent)]).toEqual([hidden, hidden])
   const stored = { ...texts, attempt: 1, isCrash: false, started: 0, finished: 0, session: "s" }
   expect(failureOf(undefined as never, "a", stored, undefined)).toMatchObject({ message: hidden, cause: hidden })
 })

@@ -90,7 +90,7 @@ it("a message that a worker has failed on three times needs no reports, and no s
   simulate(
     Effect.gen(function* () {
       const failWithoutError = Effect.gen(function* () {
-        // As a worker of an earlier release does. The cast is right, because servers use this method of a topic.
+        // The cast is right, because servers use this method of a topic.
         const { next, record } = (news as any).subscription("mail")
         const { message }: any = yield* next
         for (const n of [1, 2, 3])

@@ -17,6 +17,7 @@ import { introduceOver } from "../../src/protocol/connection/introduction.ts"
 import * as Permissions from "../../src/Permissions.ts"
 import { Workload, InFlight } from "../../src/serve/limits/Workload.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { oldestProtocol } from "../../src/protocol/connection/protocols.ts"
 import { protocol, serve as serveGroup } from "../support/connection.ts"
 import {
   app,
@@ -125,7 +126,7 @@ describe("a login", () => {
     return run(
       Effect.gen(function* () {
         const { port } = yield* start()
-        for (const line of [`{"weft":1}\n`, "{hello\n"]) {
+        for (const line of [`{"weft":${oldestProtocol}}\n`, "{hello\n"]) {
           const link = new WebSocketLink(new WebSocket(`ws://127.0.0.1:${port}`))
           yield* link.opened
           link.write(line)

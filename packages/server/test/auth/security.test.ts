@@ -15,6 +15,7 @@ import { Backend } from "@weft/domain/Backend"
 import { Value } from "@weft/domain/core/values/Value"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
+import { oldestProtocol } from "../../src/protocol/connection/protocols.ts"
 import { ada, authority, bob, eve, nameless, server } from "../support/certificates.ts"
 import { attack, memory, prng, random } from "../support/hostile.ts"
 import { connect, recorder, run, serve, slowLink, version } from "../support/served.ts"
@@ -236,7 +237,7 @@ describe("hostile bytes neither crash a server nor leak memory", () => {
     run(
       Effect.gen(function* () {
         const port = yield* serve({ token })
-        const line = () => Buffer.concat([Buffer.from('{"weft":1'), random(20), Buffer.from("}\n")])
+        const line = () => Buffer.concat([Buffer.from(`{"weft":${oldestProtocol}`), random(20), Buffer.from("}\n")])
         yield* attack(port, () => [random(200), line(), new Uint8Array(100_000).fill(123)][prng.below(3)]!)
         expect(yield* version({ url: `weft://127.0.0.1:${port}`, token })).toBe(0)
       })

@@ -160,7 +160,7 @@ test("a restore changes nothing if a URL leads to another store of the backup, o
 const mix = (source: string, other: string) =>
   failure(new RegExp(`two systems: .*${source}.* taken from, but .*${other}.*Nothing was changed.*--allow-mixed`))
 
-/** Makes the folder that 74f789231 would have written. */
+/** Makes the folder that 8045a955e would have written. */
 const removeSources = (folder: string) => {
   for (const each of [".", "3-Bank"]) fs.rmSync(path.join(folder, each, "locations.json"))
 }

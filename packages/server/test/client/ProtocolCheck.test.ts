@@ -17,7 +17,7 @@ const checkTag = `${protocolTag}.check`
 
 const serve = <R extends Rpc.Any>(rpcs: RpcGroup.RpcGroup<R>) =>
   listen(Layer.provide(RpcServer.layer(rpcs), Collections.layerHandlers(api)))
-/** A server of protocol 1 lacks the call. */
+/** A server that can't tell its protocol. */
 const oldServer = serve(group.omit(checkTag as never))
 const clientOf = (port: number) => Effect.provide(Layer.provide(Collections.layerRemote(api), protocol(port)))
 const run = (program: () => Generator<Effect.Effect<unknown, unknown, Store | Scope.Scope>, void, never>) =>

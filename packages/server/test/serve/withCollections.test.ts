@@ -27,6 +27,7 @@ import * as Collections from "../../src/Collections.ts"
 import { toHeaders } from "../../src/protocol/calls/callId.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { oldestProtocol } from "../../src/protocol/connection/protocols.ts"
 import { ada as certificateOfAda, authority, bob, eve, server } from "../support/certificates.ts"
 import { proxy } from "../support/connection.ts"
 import { run } from "../support/served.ts"
@@ -256,7 +257,7 @@ it("the server keeps serving after malformed WebSocket messages and a plain HTTP
   run(
     Effect.gen(function* () {
       const port = yield* serve()
-      const handshake = ['{"weft":1}\n', "{}\n"]
+      const handshake = [`{"weft":${oldestProtocol}}\n`, "{}\n"]
       for (const messages of [["x".repeat(100_000)], ["hello"], [...handshake, 'null\n[1]\n{"_tag":"Request"}\n{\n']]) {
         yield* Effect.callback<void>((resume) => {
           const webSocket = new WebSocket(`ws://127.0.0.1:${port}`)

@@ -2,7 +2,6 @@
  * Reads collections at one version, and turns the pages of that scan into an `Output`, such as the text of an export. The
  * scan reads the schemas of all collections first, so they are of the same version as the entries.
  */
-import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import { corrupt, undecodable } from "../../backend/errors.ts"
@@ -39,7 +38,7 @@ export interface Output<A> {
   /** The name under which reports list this scan if it holds its snapshot for long. */
   readonly name: string
   /** Called once, before all lines. */
-  readonly ofSchemas: (sources: ReadonlyArray<Source>, isNewer: boolean) => ReadonlyArray<A>
+  readonly ofSchemas: (sources: ReadonlyArray<Source>) => ReadonlyArray<A>
   /** Called for each page, and at least once for each collection. */
   readonly ofLines: (source: Source, lines: ReadonlyArray<Line>, isFirst: boolean) => ReadonlyArray<A>
 }
@@ -47,12 +46,7 @@ export interface Output<A> {
 /** The lines of an export, without line endings and without the final `endLine`. */
 export const asText: Output<string> = {
   name: "Archive.export",
-  ofSchemas: (sources, isNewer) => [
-    firstLine(
-      sources.map(({ schemas }) => schemas.heading),
-      isNewer
-    )
-  ],
+  ofSchemas: (sources) => [firstLine(sources.map(({ schemas }) => schemas.heading))],
   ofLines: (source, lines, isFirst) => [
     ...(isFirst ? [collectionLine(source)] : []),
     ...lines.map((line) => textOf(source, line))
@@ -72,15 +66,10 @@ export const exportTo = <A>(
 ): Stream.Stream<A, StoreError, any> => {
   const exporter = new Exporter(prepared, output)
   const [first, ...others] = exporter.ranges
-  if (first === undefined || prepared.length === 0) return Stream.fromIterable(output.ofSchemas([], false))
+  if (first === undefined || prepared.length === 0) return Stream.fromIterable(output.ofSchemas([]))
   const { store } = prepared[0]!.base
   const pages = Effect.gen(function* () {
     const { backend, past } = (yield* storeIn(store)).engine
-    // The first line comes before the content. If such content appears only after this read, an earlier release refuses
-    // its line instead.
-    const newer = prepared.flatMap(({ layout }) => layout.newerRanges ?? []).map((span) => ({ ...span, limit: 1 }))
-    for (const ranges of Arr.chunksOf(newer, 256))
-      exporter.isNewer ||= (yield* backend.read({ keys: [], ranges })).ranges.some(({ length }) => length > 0)
     // All pages check expiry against the time of the start. The scan shows the entries as they were then. With a later
     // time, an entry whose expiry was extended since would seem to have expired.
     const startMillis = yield* storeNow(backend)
@@ -97,7 +86,6 @@ export const exportTo = <A>(
 class Exporter<A> {
   /** What to scan: the marker of a restore, the schemas of each collection, and then their content. */
   readonly ranges: ReadonlyArray<KeySpan>
-  isNewer = false
   private readonly collections: ReadonlyArray<PreparedCollection>
   private readonly output: Output<A>
   /** For each range of content: its collection, and whether it is the first or the last range of it. */
@@ -143,7 +131,7 @@ class Exporter<A> {
     this.sources.push(withSchemas(collection, this.schemaCells))
     this.schemaCells = []
     if (this.sources.length < this.collections.length) return []
-    return this.output.ofSchemas(this.sources, this.isNewer)
+    return this.output.ofSchemas(this.sources)
   }
 }
 

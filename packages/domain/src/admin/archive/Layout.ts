@@ -20,8 +20,6 @@ export type Line = Readonly<Record<string, any>>
 export interface Layout {
   /** What an export reads, in this order. */
   readonly ranges: readonly [KeySpan, ...ReadonlyArray<KeySpan>]
-  /** The ranges whose lines need format 2, so that a release of format 1 refuses the export at its first line. */
-  readonly newerRanges?: ReadonlyArray<KeySpan>
   /** The Schema of a line, with `storedValue` in place of its value. */
   readonly schemaOf: (line: Line) => Schema.Codec<Line, unknown>
   /** The path, within the collection's Schema, of the value of a line. `undefined` if the kind stores no values. */

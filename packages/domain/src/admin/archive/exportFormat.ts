@@ -9,7 +9,7 @@ import * as FastParser from "../../data/schema/fast/FastParser.ts"
 import type { Layout, Line } from "./Layout.ts"
 import { layoutOf } from "./layouts.ts"
 
-/** The newest version of the format. An export has it only if its content needs that (`Layout.newerRanges`). */
+/** The version of the format. 2 added a subscription's dead letters, and `catchUp` of a schedule. */
 const format = 2
 
 /** A collection to export or import. */
@@ -82,8 +82,7 @@ export const whyTooNew = ({ weft }: Line): string | undefined =>
     ? `says that the export has format ${weft}, and this version of Weft reads format ${format}. Use a newer Weft`
     : undefined
 
-export const firstLine = (collections: ReadonlyArray<Heading>, isNewer: boolean): string =>
-  JSON.stringify({ weft: isNewer ? format : 1, collections })
+export const firstLine = (collections: ReadonlyArray<Heading>): string => JSON.stringify({ weft: format, collections })
 
 /** The last line. Without it the file is incomplete. */
 export const endLine = JSON.stringify({ end: true })

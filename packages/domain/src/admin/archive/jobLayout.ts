@@ -294,7 +294,6 @@ export const jobLayout = (base: Collection<any>): Layout => {
       keysWithin(outbox.receipts),
       InboxCells.rangeOf(base.name)
     ],
-    newerRanges: [keysWithin(cells.catchingUp)],
     schemaOf: () => schema,
     pathOf: wholeValue,
     read: (item) => lineOfCell(cells, onDeadQueue, outbox, controls, item),

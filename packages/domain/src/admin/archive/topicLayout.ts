@@ -101,7 +101,6 @@ export const topicLayout = (base: Collection<any>): Layout => {
   })
   return {
     ranges: [onlyKey(expired), keysWithin(subscriptions), ...letters, keysWithin(base.items)],
-    newerRanges: letters,
     schemaOf: (line) => ("subscription" in line ? subscription : "letterOf" in line ? letter : message),
     pathOf: wholeValue,
     read: ({ key, value }): PositionedLine => {

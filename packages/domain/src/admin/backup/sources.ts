@@ -54,7 +54,7 @@ export const writeSources = Effect.fnUntraced(function* (folder: string, sources
   yield* writeAtomically(path, Stream.encodeText(Stream.succeed(text)), () => Effect.void)
 })
 
-/** The folders of 74f789231 and earlier releases list no sources. */
+/** The folders of 634d63edc and 8045a955e list no sources. */
 export const readSources = Effect.fnUntraced(function* (folder: string) {
   const [fs, path] = [yield* FileSystem.FileSystem, `${folder}/${sourcesFile}`]
   if (!(yield* fs.exists(path))) return {} as Sources

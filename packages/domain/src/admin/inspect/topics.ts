@@ -199,7 +199,7 @@ export interface Lag {
   readonly next: string | undefined
   /** When it was published. */
   readonly oldestMillis: number | undefined
-  /** Set if a handler has failed on it. Only workers count their `times`. An earlier release stores no `error`. */
+  /** Set if a handler has failed on it. Only workers count their `times`. */
   readonly failure: { readonly times: number; readonly error: string | undefined } | undefined
 }
 

@@ -5,7 +5,7 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Formatter from "effect/Formatter"
-import { causeWithoutSecrets, errorWithoutSecrets, textWithoutSecrets } from "../../backend/withoutSecrets.ts"
+import { causeWithoutSecrets, errorWithoutSecrets } from "../../backend/withoutSecrets.ts"
 
 /** Characters kept of a `Cause` with its stacks. */
 const maxCauseCharacters = 8_000
@@ -63,11 +63,8 @@ const orElse = (read: () => string, fallback: () => string): string => {
   }
 }
 
-/** A client of an older release sends all fields of an error. */
-const remoteText = (cause: Cause.Cause<unknown>, field: "message" | "cause"): string | undefined => {
-  const remote = Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)
-  return remote && textWithoutSecrets(remote[field])
-}
+const remoteText = (cause: Cause.Cause<unknown>, field: "message" | "cause"): string | undefined =>
+  Context.getOrUndefined(Cause.annotations(cause), RemoteFailure)?.[field]
 
 /** The error of a handler and its causes, without stacks and secrets. */
 export const messageOf = (cause: Cause.Cause<unknown>): string =>

@@ -104,14 +104,12 @@ export const deadMessageLaws: ReadonlyArray<Law> = [
 
 export const storedLetterLaws: ReadonlyArray<Law> = [
   {
-    name: "subscription: its letters survive an export, whose format rises only while there are any",
+    name: "subscription: its letters survive an export",
     run: Effect.gen(function* () {
       const { a, b, topic } = yield* withLetters("exported-letters")
       const exported = Stream.mkString(Archive.export([topic]))
       const text = yield* exported
-      assert.match(text, /^\{"weft":2,/)
       yield* Effect.andThen(takeValues(a, 2), a.removeDeadLetters())
-      assert.match(yield* exported, /^\{"weft":1,/)
       yield* Stream.runDrain(Archive.import([topic], Stream.succeed(text), { replace: true }))
       assert.equal(yield* exported, text)
       assert.deepEqual(yield* deadOf(a), [[-2, 2, "no -2"]])

@@ -122,9 +122,6 @@ export const scheduleLaws: ReadonlyArray<Law> = [
       const imported = Effect.all([importText([jobs], text), timesRun(jobs)])
       assert.deepEqual((yield* inNewStore(imported))[1], rest)
       assert.deepEqual([yield* timesRun(jobs), yield* jobs.schedules()], [rest, []])
-      // A release without `catchUp` refuses only the export that has one.
-      assert.match(text, /^\{"weft":2,/)
-      assert.match(yield* exportText([jobs]), /^\{"weft":1,/)
     })
   },
   {

@@ -1,6 +1,8 @@
 /** What schedules that catch up read and store. */
-import { Effect, Logger } from "effect"
+import { Effect } from "effect"
 import { expect } from "vitest"
+import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
+import { jsonValue } from "../../../src/core/values/JsonValue.ts"
 import { Store } from "../../../src/index.ts"
 import { Operation } from "../../../src/unstable.ts"
 import { cells, hour, mails, second, test } from "./workerWorld.ts"
@@ -36,22 +38,26 @@ test("a page of missed times is fetched together, and is no longer than the batc
   expect(reads).toBeLessThan(20)
 })
 
-test("a schedule continues after the job of an earlier release, and logs what that has passed", function* ({ run }) {
+test("a schedule whose stored backlog is outdated continues after its last job", function* ({ run }) {
   yield* run(Effect.all([mails.repeat("a", hour, "", { catchUp: "1 day" }), Effect.sleep(4 * hour), promote()]))
-  // An earlier release adds the job of the next time, and keeps the fields that it does not know.
-  const asEarlierRelease = Operation.make(Store, "earlier", (tx) => {
+  // 8045a955e added the job of the next time, and kept the fields that it did not know.
+  const passBacklog = Operation.make(Store, "pass", (tx) => {
     const job = cells.getJob(tx, "a")!
     const { ready, schedule } = job.metadata
     cells.move(tx, job, { ...job.metadata, ready: ready + hour, schedule: { ...schedule!, last: ready } })
     return ready + hour
   })
-  const [next, logs] = [yield* run(Effect.delay(asEarlierRelease, hour)), [] as Array<unknown>]
-  const logger = Logger.layer([Logger.make(({ message }) => logs.push(String(message)))])
-  yield* Effect.provide(run(Effect.delay(promote(), hour)), logger)
-  expect([yield* run(lastJob), logs]).toEqual([
-    `a@${new Date(next).toISOString()}`,
-    [expect.stringMatching(/missed 3 times .* earlier release/)]
-  ])
+  const next = yield* run(Effect.delay(passBacklog, hour))
+  yield* run(Effect.delay(promote(), hour))
+  expect(yield* run(lastJob)).toBe(`a@${new Date(next).toISOString()}`)
+})
+
+test("the cell by which 2f76a096e has marked a schedule is deleted with that schedule", function* ({ run }) {
+  const key = cells.catchingUp + encodePart("a")
+  yield* run(mails.repeat("a", hour, "", { catchUp: "1 day" }))
+  yield* run(Operation.make(Store, "mark", (tx) => tx.set(key, jsonValue(null))))
+  yield* run(mails.remove("a"))
+  expect(yield* run(Operation.make(Store, "find", (tx) => tx.get(key)))).toBeUndefined()
 })
 
 test("jobs that end together fetch their schedules together", function* (world) {

@@ -26,11 +26,10 @@ import {
   withoutCulprit
 } from "./questions.ts"
 
-/** The stored error of the next message. A worker of an earlier release has only reported it. */
+/** The stored error of the next message. The reports add where it has happened. */
 const whyNextFails = ({ nowMillis, past }: CheckContext, collection: string, { error, name }: Subscription) => {
   const track = past.of("handler", collection, name)
-  const reported = track && lastFault(track, nowMillis)
-  return error === undefined ? reported : causeOf(error, reported?.detail)
+  return causeOf(error, track && lastFault(track, nowMillis)?.detail)
 }
 
 /**

@@ -7,7 +7,8 @@ import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import { storeError } from "@weft/domain/internal/errors"
-import { protocol, protocolMismatch } from "../../protocol/connection/protocols.ts"
+import { Denied } from "@weft/domain/StoreError"
+import { protocolTag } from "../../protocol/connection/protocols.ts"
 import { defectOf, isUnknownCall } from "../../protocol/protocolError.ts"
 
 export class ProtocolCheck {
@@ -44,7 +45,8 @@ export class ProtocolCheck {
 const verdictOf = (cause: Cause.Cause<unknown>): Effect.Effect<void, unknown> => {
   const died = defectOf(cause)
   if (died === undefined) return Effect.failCause(cause)
-  // Servers of protocol 1 lack the call. Any other defect is from a middleware of the application, which may refuse
-  // this call and admit others.
-  return isUnknownCall(died.defect) ? Effect.fail(storeError(protocolMismatch(protocol, 1))) : Effect.void
+  // Any other defect is from a middleware of the application, which may refuse this call and admit others.
+  if (!isUnknownCall(died.defect)) return Effect.void
+  const message = `The server lacks the RPC "${protocolTag}.check", so it may misread this client. Nothing was read or written. Upgrade Weft on the server, or add that RPC if it serves only a part of Collections.rpcs`
+  return Effect.fail(storeError(new Denied({ message })))
 }

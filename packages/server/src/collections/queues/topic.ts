@@ -13,7 +13,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
 import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
-import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
+import { StampWire, wire, type Wire } from "../../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { sendItems } from "../writes/largeCalls.ts"
 import { atOnceOrInSteps, stepLimit } from "../writes/largeRemovals.ts"
@@ -61,7 +61,7 @@ const EventWire = Schema.Union([
   Schema.TaggedStruct("Dead", { deliveries, error: Schema.String })
 ])
 
-/** A handler's error travels beside its event, so that the union stays the one that servers of protocol 5 know. */
+/** In protocol 5, a handler's error travels beside its event. */
 const recorded = (name: string, position: Stamp, event: DeliveryEvent) => {
   if (event._tag === "Dead") return { name, position, event }
   const { error, ...rest } = event
@@ -119,7 +119,7 @@ const handlerTable = (h: LocalTopic<any>) => {
     // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
     done: rpc(
       "write",
-      { name, millis: omittable(Schema.Int), position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
+      { name, millis: Schema.Int, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
       Schema.Void,
       (p, server) => {
         const { countHandler, takeHandled } = h.subscription(p.name)
@@ -128,12 +128,10 @@ const handlerTable = (h: LocalTopic<any>) => {
         const taken = Effect.flatMap(takeHandled(p), ({ position }) =>
           server.check(Equal.equals({ ...position }, { ...p.position }))
         )
-        // Not all clients of protocol 1 report their handlers.
-        const counted = p.millis === undefined ? Effect.void : countHandler(Exit.void, p.millis)
         // The handler, or another reader, may have removed the subscription.
         return Effect.asVoid(
           Effect.catchIf(
-            server.orNone(Effect.andThen(taken, counted)),
+            server.orNone(Effect.andThen(taken, countHandler(Exit.void, p.millis))),
             ({ reason }) => reason._tag === "InvalidInput",
             () => Effect.void
           )

@@ -33,13 +33,13 @@ export interface Count {
   readonly failures?: number | undefined
   readonly firstFailedMillis?: number | undefined
   readonly dueMillis?: number | undefined
-  /** The last error of a handler. A worker of an earlier release stores none. */
+  /** The last error of a handler. It is left out if the store's limit on values has no room for it. */
   readonly error?: string | undefined
 }
 
 /**
  * `letter` is present whenever there are retried letters, so that other subscriptions need not search for any. A count
- * holds only for its cursor, because an earlier release moves a subscription without clearing it.
+ * holds only for its cursor, because 8045a955e moved a subscription without clearing it.
  */
 type Counts = { readonly [Slot in Unread["slot"]]?: Count | undefined }
 

@@ -177,7 +177,7 @@ export class SubscriptionCells {
     addFenceCheck(tx, this.base.registration.fenceIn(tx.store))
   }
 
-  /** An earlier release removes a subscription without its dead letters. These can still be listed and removed. */
+  /** 8045a955e removed a subscription without its dead letters. These can still be listed and removed. */
   deadLettersOf<A>(subscription: string): DeadLetterMethods<A> {
     const letters = this.base.operation("deadLetters", (tx) => {
       const isRemoved = tx.get(this.cursorKey(subscription)) === undefined

@@ -74,7 +74,7 @@ const addOrSkip = (tx: TxView, cells: States, job: StoredJob): boolean => {
  * Adds the jobs of the oldest times within the window of `catchUp`: a page of them, or one if they must not overlap.
  *
  * In that case the schedule then waits for the end of that job (`wakeAfter`). It is also due at its next time in the
- * future. That gives a failing job its last attempt, and repairs a wake-up that an earlier release has left out.
+ * future. That gives a failing job its last attempt.
  */
 const catchUp = (tx: TxView, cells: States, job: StoredJob, pageSize: number): boolean => {
   const [now, { ready }] = [tx.nowMillis(), job.metadata]
@@ -118,22 +118,17 @@ const askForWakeUp = (tx: TxView, cells: States, id: string): boolean => {
 }
 
 /**
- * Returns the time of a schedule's next job. An earlier release knows no `backlog`, and may have added a job for a
- * later time. The schedule then continues from there, so that no time gets two jobs. `ready` is before the backlog only
- * if a clock that was ahead has stored both, and `ClockRepair` has corrected `ready`.
+ * Returns the time of a schedule's next job. A stored `backlog` may be outdated, because 8045a955e added jobs without
+ * clearing it. `ready` is before the backlog only if a clock that was ahead has stored both, and `ClockRepair` has
+ * corrected `ready`.
  */
 export const nextTimeOf = ({ backlog, ready, schedule }: JobMetadata): number =>
   backlog !== undefined && backlog.last === schedule!.last ? Math.min(backlog.next, ready) : ready
 
 /** Makes a schedule with a backlog due. Returns the schedule as it is stored afterwards. */
 const wake = (tx: TxView, cells: States, job: StoredJob): StoredJob => {
-  const { backlog, schedule } = job.metadata
-  if (backlog === undefined) return job
+  if (job.metadata.backlog === undefined) return job
   const ready = nextTimeOf(job.metadata)
-  if (backlog.last !== schedule!.last) {
-    const why = "a worker of an earlier release, which can't catch up, has passed them"
-    countMissed(tx, cells.name, job.id, schedule!, backlog.next, schedule!.last! - 1, why)
-  }
   const woken = { id: job.id, value: job.value, metadata: { ...job.metadata, ready, backlog: undefined } }
   cells.replace(tx, job, woken)
   return woken
