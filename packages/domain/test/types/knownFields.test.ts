@@ -78,6 +78,19 @@ export const misspelt = (ada: User, ref: DRef.DRef<User>, doc: DDoc.DDoc<User>, 
   doc.at("home").update((home) => ({ ...home, ctiy: "Rome" }))
 ]
 
+type Tags = ReadonlySet<string>
+
+export const emptySets = (map: DMap.DMap<number, Tags>, ref: DRef.DRef<Tags>, doc: DDoc.DDoc<{ tags: Tags }>) => [
+  map.getOrSet(1, () => new Set()),
+  map.update(1, () => new Set()),
+  map.modify(1, () => new Set()),
+  ref.update(() => new Set()),
+  ref.updateAndGet(() => new Set()),
+  ref.getAndUpdate(() => new Set()),
+  ref.modify(() => [1, new Set()]),
+  doc.at("tags").update(() => new Set())
+]
+
 interface Admin extends User {
   readonly level: number
 }

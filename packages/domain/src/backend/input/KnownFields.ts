@@ -74,7 +74,7 @@ type AnyIfSome<Names> = [Names] extends [never] ? never : any
 
 /**
  * `unknown` if the type `V` has all fields of `Given`, at any depth. Otherwise a type that no function has, and whose
- * text names the other fields.
+ * text names the other fields. Let the callback return `Given | V`, so that a bare `new Set()` gets its type from `V`.
  */
 export type KnownFields<Given, V> = [AnyIfSome<Excess<Given, V>>] extends [never]
   ? unknown

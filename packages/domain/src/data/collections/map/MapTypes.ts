@@ -401,7 +401,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly getOrSet: <Next extends V = V>(
     key: K,
-    value: (() => Next) & KnownFields<Next, V>,
+    value: (() => Next | V) & KnownFields<Next, V>,
     options?: SetOptions
   ) => Effect.Effect<V, StoreError, R>
   /**
@@ -488,7 +488,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly update: <Next extends V = V>(
     key: K,
-    f: ((value: V) => Next) & KnownFields<Next, V>,
+    f: ((value: V) => Next | V) & KnownFields<Next, V>,
     options?: SetOptions
   ) => Effect.Effect<void, KeyNotFound | StoreError, R>
   /**
@@ -519,7 +519,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    */
   readonly modify: <Next extends V = V>(
     key: K,
-    f: ((value: V) => Next) & KnownFields<Next, V>,
+    f: ((value: V) => Next | V) & KnownFields<Next, V>,
     options?: SetOptions
   ) => Effect.Effect<Option.Option<V>, StoreError, R>
   /**
