@@ -5,8 +5,8 @@
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Backend } from "@weft/domain/Backend"
-import type { Reply } from "@weft/domain/core/commits/Commit"
-import { shared } from "@weft/domain/core/SystemKeys"
+import type { CommitRequest, Reply } from "@weft/domain/core/commits/Commit"
+import { perCollection, shared } from "@weft/domain/core/SystemKeys"
 import { StoreError } from "@weft/domain/StoreError"
 import { isDenial } from "@weft/domain/internal/errors"
 import type { Refused } from "./refusals.ts"
@@ -14,11 +14,15 @@ import type { Refused } from "./refusals.ts"
 type Denial = Extract<Reply, { readonly _tag: "Refused" }>
 
 /**
- * Whether a commit was denied, and is worth a report. Each process tries to write its statistics to the store, even if
- * its user is read-only. Such a denial is not an attempt to bypass the permissions, so it is not reported.
+ * Whether a commit was denied, and is worth a report. Even if its user is read-only, each process tries to write its
+ * statistics, and to record the defaults and migrations with which it reads a collection. Such a denial is not an attempt
+ * to bypass the permissions, so it is not reported.
  */
-const isDeniedCommit = (reply: Reply): reply is Denial =>
-  reply._tag === "Refused" && reply.reason === "Denied" && reply.key?.startsWith(shared.reports) !== true
+const isDeniedCommit = (reply: Reply, { writes }: CommitRequest): reply is Denial =>
+  reply._tag === "Refused" &&
+  reply.reason === "Denied" &&
+  reply.key?.startsWith(shared.reports) !== true &&
+  !(writes.length > 0 && writes.every((write) => "key" in write && write.key.startsWith(perCollection.schemas)))
 
 /** Returns a function that reports an error if it is a denial. */
 export const reportDenial =
@@ -36,11 +40,10 @@ export const withRefusals = (backend: Backend["Service"], refused: Refused): Bac
     ...backend,
     read: (request) => Effect.tapError(backend.read(request), reportError),
     commit: (requests) =>
-      Effect.tap(Effect.tapError(backend.commit(requests), reportError), (replies) =>
-        replies.some(isDeniedCommit)
-          ? Effect.forEach(replies.filter(isDeniedCommit), report, { discard: true })
-          : Effect.void
-      ),
+      Effect.tap(Effect.tapError(backend.commit(requests), reportError), (replies) => {
+        const denials = replies.filter((reply, i) => isDeniedCommit(reply, requests[i]!))
+        return Effect.forEach(denials, report, { discard: true })
+      }),
     changes: (request) => Stream.tapError(backend.changes(request), reportError)
   }
 }

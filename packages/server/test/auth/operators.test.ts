@@ -13,7 +13,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
-import { DMap, DQueue, Store, Tx } from "@weft/domain"
+import { DMap, DQueue, Migrations, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import * as Cells from "@weft/domain/core/sessions/SessionCells"
@@ -140,6 +140,26 @@ it("refused clients, calls and logins are counted and logged, without their toke
         expect(logs.join()).toContain(`Refused a ${what} (Denied)`)
       }
       expect(logs.join()).not.toContain("TopSecret")
+    })
+  ))
+
+it("a read-only user's read with a decoding default is no refusal, but its write and its drop are", () =>
+  run(
+    Effect.gen(function* () {
+      const { as, get } = yield* served
+      const refused = Effect.map(get("/metrics"), (text) =>
+        Number(/^weft_server_refusals_total.* (\d+)$/m.exec(text)?.[1] ?? 0)
+      )
+      const pricesOf = <F extends Schema.Struct.Fields>(fields: F) =>
+        DMap.make("prices", { key: Schema.String, value: Schema.Struct({ cents: Schema.Int, ...fields }) as any })
+      yield* pricesOf({}).set("tea", { cents: 1 }).pipe(as(admin))
+      const prices = pricesOf({ unit: Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("kg"))) })
+      expect(yield* prices.values().pipe(as(shop))).toEqual([{ cents: 1, unit: "kg" }])
+      expect(yield* refused).toBe(0)
+      yield* Effect.flip(prices.set("tea", { cents: 2, unit: "g" }).pipe(as(shop)))
+      expect(yield* refused).toBe(1)
+      yield* Effect.flip(Migrations.drop("prices").pipe(as(shop)))
+      expect(yield* refused).toBeGreaterThan(1)
     })
   ))
 
