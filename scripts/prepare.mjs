@@ -1,6 +1,6 @@
 /**
  * npm runs this after each install in a clone, and before it packs the root, which an install from git also does. Only
- * packing needs a build. This file is plain JavaScript, because it must run on the system's Node.
+ * packing needs a build. This file is plain JavaScript, so that an old Node gets as far as its refusal.
  */
 import { spawnSync } from "node:child_process"
 import { isAbsolute } from "node:path"
@@ -11,5 +11,5 @@ delete process.env["npm_package_resolved"]
 
 await import("./setup.mjs")
 
-// The setup may have put a newer Node on the path.
-if (isPacking) process.exitCode = spawnSync("node", ["scripts/release/bundled.ts"], { stdio: "inherit" }).status ?? 1
+if (isPacking)
+  process.exitCode = spawnSync(process.execPath, ["scripts/release/bundled.ts"], { stdio: "inherit" }).status ?? 1

@@ -12,7 +12,7 @@ import {
   writeFileSync
 } from "node:fs"
 import { tmpdir } from "node:os"
-import { delimiter, dirname, join } from "node:path"
+import { join } from "node:path"
 import { afterAll, assert, describe, it } from "@effect/vitest"
 import { root } from "../../scripts/files.ts"
 
@@ -43,15 +43,8 @@ const installedAt = (folder: string, secondsAgo: number): void => {
   setAge(folder, join("node_modules", ".package-lock.json"), secondsAgo)
 }
 
-/** The clone is also the home folder, so the script sees no Node of this machine except those on `path`. */
-const run = (folder: string, path = [dirname(process.execPath)], script = "setup.mjs", variables = {}) => {
-  const env = {
-    ...variables,
-    HOME: folder,
-    PATH: path.join(delimiter),
-    npm_execpath: join(folder, "npm.cjs"),
-    npm_node_execpath: process.execPath
-  }
+const run = (folder: string, script = "setup.mjs", variables = {}) => {
+  const env = { ...variables, npm_execpath: join(folder, "npm.cjs") }
   const { status, stderr, stdout } = spawnSync(process.execPath, [join(folder, "scripts", script)], {
     cwd: folder,
     encoding: "utf8",
@@ -102,38 +95,15 @@ describe("setup", () => {
   })
 })
 
-/** Writes a shell script, and returns its folder. */
-const program = (file: string, script: string): string => {
-  mkdirSync(dirname(file), { recursive: true })
-  writeFileSync(file, `#!/bin/sh\n${script}\n`, { mode: 0o755 })
-  return dirname(file)
-}
-
-describe("setup with a Node that is too old", () => {
-  it.each(["20.20.2", "24.16.0", "25.9.0"])("%s: installs nothing, and gives one piece of advice", (version) => {
+describe.each(["setup.mjs", "prepare.mjs"])("%s with a Node that is too old", (script) => {
+  it.each(["20.20.2", "25.9.0"])("%s: installs nothing, and says what to do in one sentence", (version) => {
     const folder = clone(installs)
-    const { output, status } = run(folder, [program(join(folder, "old/node"), `echo v${version}`)])
+    const old = join(folder, "old.cjs")
+    writeFileSync(old, `Object.defineProperty(process.versions, "node", { value: "${version}" })`)
+    const { output, status } = run(folder, script, { NODE_OPTIONS: `--require=${old}` })
     assert.strictEqual(status, 1)
-    assert.match(output, new RegExp(`^weft: this is Node ${version}, .*\\nInstall Node 26 .*\\n$`))
+    assert.match(output, new RegExp(`^weft: this is Node ${version}, so install Node 26 .*\\n$`))
     assert.isFalse(existsSync(join(folder, "node_modules")))
-  })
-
-  it.each(["later/node", ".nvm/versions/node/v26.0.0/bin/node"])("uses a newer Node in %s", (newer) => {
-    const folder = clone(installs)
-    program(join(folder, newer), "echo v26.0.0")
-    const path = [program(join(folder, "old/node"), "echo v20.20.2"), join(folder, "later")]
-    assert.strictEqual(run(folder, path).status, 0)
-    assert.strictEqual(realpathSync(join(folder, "node_modules/.bin/node")), join(folder, newer))
-  })
-
-  it("does not blame npm if the download of Node fails", () => {
-    // npm runs the script `prepare` with the old Node.
-    const prepares = `Object.defineProperty(process.versions, "node", { value: "20.20.2" }); import("./scripts/setup.mjs")`
-    const folder = clone(installs + prepares)
-    program(join(folder, "old/micromamba"), `test "$1" = --version`)
-    const { output, status } = run(folder, [program(join(folder, "old/node"), "echo v20.20.2")])
-    assert.strictEqual(status, 1)
-    assert.match(output, /micromamba could not install .*\nInstall Node 26 .*\n$/)
   })
 })
 
@@ -143,7 +113,7 @@ describe("prepare", () => {
     const folder = clone(`${installs}import("./scripts/prepare.mjs")`)
     mkdirSync(join(folder, "scripts/release"))
     writeFileSync(join(folder, "scripts/release/bundled.ts"), `console.log("BUILD"); process.exit(5)`)
-    const { output, status } = run(folder, undefined, "prepare.mjs", { npm_package_resolved: resolved(folder) })
+    const { output, status } = run(folder, "prepare.mjs", { npm_package_resolved: resolved(folder) })
     return { status, builds: output.split("BUILD").length - 1, isInstalled: existsSync(join(folder, "asked.txt")) }
   }
 
