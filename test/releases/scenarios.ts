@@ -6,7 +6,7 @@ import { expect, it, type TestContext } from "vitest"
 import type { Access } from "./app/access.ts"
 import type { Selection } from "./app/features.ts"
 import { type AppProcess, processesUntil, type Start, weft } from "./AppProcess.ts"
-import { current, latest, oldest, type Release } from "./Release.ts"
+import { current, latest, type Release, releases } from "./Release.ts"
 
 export interface Site {
   readonly start: Start
@@ -141,10 +141,15 @@ export const sideBySide = async ({ prefix, start }: Site): Promise<void> => {
   }
 }
 
-/** Registers the tests of one store. Their cost stays the same however many releases there are. */
+/** Registers the tests of one store with the latest release. */
 export const storeTests = (prefix?: () => string): void => {
-  for (const from of [oldest, latest])
-    it(`the new code takes over from ${from.name}`, (test) => handOver(siteOf(test, prefix?.()), from, current))
+  it("the new code takes over from the latest release", (test) => handOver(siteOf(test, prefix?.()), latest, current))
   it("the latest release takes over from the new code", (test) => handOver(siteOf(test, prefix?.()), current, latest))
   it("the latest release works beside the new code", (test) => sideBySide(siteOf(test, prefix?.())))
+}
+
+/** Registers the upgrade of one store from each release before the latest. */
+export const earlierReleaseTests = (prefix?: () => string): void => {
+  for (const from of releases.slice(0, -1))
+    it(`the new code takes over from ${from.name}`, (test) => handOver(siteOf(test, prefix?.()), from, current))
 }

@@ -2,6 +2,11 @@
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { onCeph } from "../../packages/backends/test/services/onCeph.ts"
 import { withoutHistory } from "./Release.ts"
-import { storeTests } from "./scenarios.ts"
+import { earlierReleaseTests, storeTests } from "./scenarios.ts"
 
-describeUnless(withoutHistory(), "releases", () => onCeph("on Ceph", ({ address }) => storeTests(address)))
+describeUnless(withoutHistory(), "releases", () =>
+  onCeph("on Ceph", ({ address }) => {
+    storeTests(address)
+    earlierReleaseTests(address)
+  })
+)
