@@ -69,6 +69,19 @@ const checkDeclarations = (files: ReadonlyArray<string>): boolean => {
   return run(consumer, "tsc", ["--checkers", "1"]) && undocumented.length === 0
 }
 
+/** Whether the command, each manifest, and the key by which copies recognize each other have the commit. */
+const checkCommit = (names: ReadonlyArray<string>): boolean => {
+  const installed = join(consumer, "node_modules", "@weft")
+  const manifests = names.map((name) => JSON.parse(readFileSync(join(installed, name, "package.json"), "utf8")))
+  const commit = runProgram("git", ["rev-parse", "HEAD"], { cwd: root }).stdout.trim()
+  const version = `${manifests[0].version}+${commit.slice(0, 9)}`
+  const printed = [
+    [join(installed, "server", "dist", "node", "src", "weft.js"), "--version"],
+    ["--print", `require("@weft/domain/internal/copies").weftVersion`]
+  ].map((args) => runProgram("node", args, { cwd: consumer }).stdout)
+  return printed.every((text) => text.includes(version)) && manifests.every(({ gitHead }) => gitHead === commit)
+}
+
 const names = packageNames()
 const report = (ok: boolean, what: string): boolean => {
   console.log(`${ok ? "ok    " : "FAILED"} ${what}`)
@@ -82,5 +95,6 @@ const validated =
 const consumed =
   built && existsSync(join(root, "test", "consumer")) && report(consume(names), "consumer of the built packages")
 const declared = consumed && report(checkDeclarations(entryDeclarations(names)), "declarations of each entry")
+const named = consumed && report(checkCommit(names), "the packages name their commit")
 const bundled = built && (await checkBundles())
-process.exitCode = reported && validated && declared && bundled ? 0 : 1
+process.exitCode = reported && validated && declared && named && bundled ? 0 : 1

@@ -1,11 +1,12 @@
 /**
  * Puts into the built modules what they would otherwise load from files: the code of worker threads, and the dashboard.
- * A bundler follows only imports, so it would leave such files behind.
+ * A bundler follows only imports, so it would leave such files behind. They also get their commit.
  */
 import { readFileSync, rmSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
 import { build } from "esbuild"
 import { bundle } from "../../packages/server/dashboard/bundle.ts"
+import { builtVersion } from "../../packages/server/src/cli/builtVersion.ts"
 import { root } from "../files.ts"
 
 /** Each has a module `NAMECode.ts` beside it, which exports `workerCode`. */
@@ -49,6 +50,11 @@ export const embed = async (staged: string): Promise<void> => {
     "src/admin/builtDashboard",
     `export const builtDashboard = async () => (${JSON.stringify(await bundle())})`
   )
+  const version = JSON.stringify(builtVersion())
+  replace("server", "src/cli/builtVersion", `export const builtVersion = () => ${version}`)
+  // Two commits between releases have one number, but their copies must not share their state.
+  const copies = join(staged, "domain", "dist", "src", "backend", "copies.js")
+  writeFileSync(copies, readFileSync(copies, "utf8").replace(/(?<=weftVersion = )".*"/, version))
   for (const [name, contained] of Object.entries(licenses)) {
     const texts = contained.map((each) => `${each}\n\n${readFileSync(join(root, "node_modules", each, "LICENSE"))}`)
     writeFileSync(join(staged, name, "dist", "LICENSES"), texts.join("\n\n"))

@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import { invalidInput } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
 
-/** The version of Weft's packages. A test compares it with each `package.json`. */
+/** The version of Weft's packages. A test compares it with each `package.json`. The build appends the commit. */
 export const weftVersion: string = "0.2.0-dev"
 
 /**

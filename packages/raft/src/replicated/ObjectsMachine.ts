@@ -24,6 +24,7 @@ import { DigestChecks } from "./DigestChecks.ts"
 import { EntryType, type Notice, readNotice } from "./Notice.ts"
 import { conflict } from "./Shape.ts"
 
+/** No release has written a lower one. 3 added the order of keys, and the JSON that a Schema does not declare. */
 const SNAPSHOT_FORMAT = 3
 
 /** The first chunk of a snapshot, after the format. */

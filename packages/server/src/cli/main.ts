@@ -10,7 +10,7 @@ import * as Logger from "effect/Logger"
 import * as Runtime from "effect/Runtime"
 import * as Command from "effect/cli/Command"
 import { withoutPassword } from "@weft/backends/Backends"
-import { weftVersion } from "@weft/domain/internal/copies"
+import { builtVersion } from "./builtVersion.ts"
 import { weft } from "./weft.ts"
 
 /**
@@ -26,7 +26,7 @@ const hidePasswords = (part: unknown): unknown =>
       return text.replaceAll(address, hidden).replaceAll(JSON.stringify(address).slice(1, -1), hidden)
     }, part)
 
-const main = Command.run(weft, { version: weftVersion }).pipe(
+const main = Command.run(weft, { version: builtVersion() }).pipe(
   Effect.provide(NodeServices.layer),
   Effect.provideService(Console.Console, {
     ...console,

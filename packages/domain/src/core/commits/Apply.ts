@@ -55,7 +55,7 @@ import * as Writes from "./Writes.ts"
 
 /**
  * The number of the contract that these rules belong to. docs/internals/CONTRACT.md says what raises it. A store
- * refuses kinds of writes that are newer than its own number.
+ * refuses kinds of writes that are newer than its own number. 2 added the limit `recentMillis`.
  */
 export const rules = 2
 
