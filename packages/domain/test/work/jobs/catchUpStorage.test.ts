@@ -55,7 +55,7 @@ test("a schedule whose stored backlog is outdated continues after its last job",
 test("the cell by which 2f76a096e has marked a schedule is deleted with that schedule", function* ({ run }) {
   const key = cells.catchingUp + encodePart("a")
   yield* run(mails.repeat("a", hour, "", { catchUp: "1 day" }))
-  yield* run(Operation.make(Store, "mark", (tx) => tx.set(key, jsonValue(null))))
+  yield* run(Operation.make(Store, "mark", (tx) => tx.set(key, jsonValue({}))))
   yield* run(mails.remove("a"))
   expect(yield* run(Operation.make(Store, "find", (tx) => tx.get(key)))).toBeUndefined()
 })
