@@ -289,6 +289,7 @@ const layers = [
 const impure =
   "Date performance setTimeout setInterval setImmediate queueMicrotask Promise process console crypto globalThis navigator fetch require"
 const driver = "core/ has no clock, randomness, scheduling or I/O. Leave it to the driver."
+const temporal = { name: "Temporal", message: "Some builds of Node 26 and some browsers lack it. Use Effect's DateTime." }
 const everyTest = "Run every test, or use skipIf with the reason in the name."
 const shared = "Test files share a process. Pass it as an argument."
 
@@ -299,6 +300,7 @@ export default defineConfig({
     "no-unused-vars": ["error", { argsIgnorePattern: "^_", varsIgnorePattern: "^_", caughtErrorsIgnorePattern: "^_" }],
     eqeqeq: "error",
     "no-sequences": ["error", { allowInParentheses: false }],
+    "no-restricted-globals": ["error", temporal],
     "no-var": "error",
     "prefer-const": "error",
     "arrow-body-style": "error",
@@ -348,7 +350,7 @@ export default defineConfig({
     {
       files: ["packages/*/src/core/**"],
       rules: {
-        "no-restricted-globals": ["error", ...impure.split(" ").map((name) => ({ name, message: driver }))],
+        "no-restricted-globals": ["error", temporal, ...impure.split(" ").map((name) => ({ name, message: driver }))],
         "no-restricted-properties": ["error", { object: "Math", property: "random", message: driver }],
         "oxc/no-async-await": "error"
       }

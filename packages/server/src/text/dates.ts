@@ -1,5 +1,9 @@
-/** Reads dates and times as people write them. `new Date` accepts nearly anything, and guesses. */
-/// <reference lib="esnext.temporal" />
+/**
+ * Reads dates and times as people write them. `new Date` accepts nearly anything, and guesses. `Temporal` is missing
+ * from some builds of Node 26, such as Homebrew's.
+ */
+import * as DateTime from "effect/DateTime"
+import * as Option from "effect/Option"
 import type { Reading } from "./input.ts"
 import type { DateSeparator } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
@@ -18,6 +22,8 @@ interface Written {
 }
 
 const dayMillis = 86_400_000
+/** `DateTime` looks at the days around a time, which a `Date` must be able to hold. */
+const maxZonedMillis = 8.6e15
 
 const yearFirst = /^(\d{4}|[+-]\d{6})([-/.])(\d\d?)\2(\d\d?)(?!\d)/
 const yearLast = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4})(?!\d)/
@@ -108,24 +114,36 @@ const parse = (text: string, reading: Reading): Written | Refusal => {
 const withoutZone = (text: string, example: string): Refusal =>
   new Refusal(`has no time zone. Write it like ${example}`, { text, option: "timeZone" })
 
-export const isTimeZone = (zone: string): boolean => {
-  try {
-    return new Temporal.ZonedDateTime(0n, zone).epochMilliseconds === 0
-  } catch {
-    return false
-  }
-}
+/** `Intl` also accepts abbreviations that are no IANA names, and guesses: its BST is Bangladesh's time, not Britain's. */
+const abbreviation = /^(?!CET|EET|EST|GMT|HST|MET|MST|PRC|ROC|ROK|UCT|UTC|WET)[a-z]{3}$/i
 
-const inZone = (text: string, { hasTime, offset, wallMillis }: Written, zone: string) => {
-  const wall = new Date(wallMillis).toISOString().slice(0, hasTime ? -1 : -14)
-  try {
-    return Temporal.ZonedDateTime.from(`${wall}${offset ?? ""}[${zone}]`, { disambiguation: "reject" })
-  } catch {
-    if (!isTimeZone(zone)) return new Refusal("is in an unknown time zone", { text })
-    return offset === undefined
-      ? new Refusal("is skipped or repeated when the clocks change. Add its offset, such as +01:00", { text })
-      : new Refusal("has an offset that its time zone does not have at that time", { text })
-  }
+const zoneOf = (name: string): DateTime.TimeZone | undefined =>
+  abbreviation.test(name) ? undefined : Option.getOrUndefined(DateTime.zoneMakeNamed(name))
+
+export const isTimeZone = (name: string): boolean => zoneOf(name) !== undefined
+
+/** Returns milliseconds since 1970. If the clocks skip a day's midnight, the day begins after the gap. */
+const inZone = (text: string, { hasTime, offset, wallMillis }: Written, name: string): number | Refusal => {
+  const timeZone = zoneOf(name)
+  if (timeZone === undefined) return new Refusal("is in an unknown time zone", { text })
+  if (Math.abs(wallMillis) > maxZonedMillis) return notADate(text)
+  if (offset === "Z") return wallMillis
+  const at = (disambiguation: DateTime.Disambiguation): DateTime.Zoned =>
+    DateTime.makeZonedUnsafe(wallMillis, { timeZone, adjustForTimeZone: true, disambiguation })
+  if (!hasTime) return at("compatible").epochMilliseconds
+  const [earlier, later] = [at("earlier"), at("later")]
+  if (offset === undefined)
+    return earlier.epochMilliseconds === later.epochMilliseconds
+      ? earlier.epochMilliseconds
+      : new Refusal("is skipped or repeated when the clocks change. Add its offset, such as +01:00", { text })
+  // An old offset may have seconds, and is written rounded to minutes.
+  const hasOffset = (time: DateTime.Zoned): boolean =>
+    DateTime.toDate(time).getTime() === wallMillis &&
+    offsetMillis(DateTime.zonedOffsetIso(time)) === offsetMillis(offset)
+  return (
+    [earlier, later].find(hasOffset)?.epochMilliseconds ??
+    new Refusal("has an offset that its time zone does not have at that time", { text })
+  )
 }
 
 const offsetMillis = (offset: string): number =>
@@ -141,8 +159,7 @@ export const readInstant = (text: string, reading: Reading): number | Refusal =>
   if (written.zone === undefined && (offset !== undefined || !hasTime)) return wallMillis - offsetMillis(offset ?? "Z")
   const zone = written.zone ?? reading.notation.given.timeZone
   if (zone === undefined) return withoutZone(text, "2025-01-31T14:30Z or 2025-01-31T14:30+01:00")
-  const zoned = inZone(text, written, zone)
-  return zoned instanceof Refusal ? zoned : zoned.epochMilliseconds
+  return inZone(text, written, zone)
 }
 
 /** The times that a text names, in milliseconds since 1970. `until` is not among them. */
@@ -159,15 +176,16 @@ export const readPeriod = (text: string, reading: Reading): Period | Refusal => 
   const written = parse(year === undefined ? text : `${year}-${month ?? "01"}-01`, reading)
   if (written instanceof Refusal) return written
   // Near the end of all dates, a period would have no end.
-  if (Math.abs(written.wallMillis) > 8.6e15) return notADate(text)
+  if (Math.abs(written.wallMillis) > maxZonedMillis) return notADate(text)
   if (written.hasTime) {
     const from = readInstant(text, reading)
     return from instanceof Refusal ? from : { from, until: from + written.unitMillis }
   }
-  const first = inZone(text, written, written.zone ?? reading.notation.given.timeZone ?? "UTC")
-  if (first instanceof Refusal) return first
-  const next = first.add(year === undefined ? { days: 1 } : { months: month === undefined ? 12 : 1 }).startOfDay()
-  return { from: first.epochMilliseconds, until: next.epochMilliseconds }
+  const zone = written.zone ?? reading.notation.given.timeZone ?? "UTC"
+  const length = year === undefined ? { days: 1 } : { months: month === undefined ? 12 : 1 }
+  const next = DateTime.add(DateTime.makeUnsafe(written.wallMillis), length).epochMilliseconds
+  const [from, until] = [inZone(text, written, zone), inZone(text, { ...written, wallMillis: next }, zone)]
+  return from instanceof Refusal ? from : until instanceof Refusal ? until : { from, until }
 }
 
 /** Returns the JSON of a `DateTime.Zoned`. */
@@ -176,6 +194,6 @@ export const readZoned = (text: string, reading: Reading): string | Refusal => {
   if (written instanceof Refusal) return written
   const zone = written.zone ?? written.offset?.replace("Z", "+00:00") ?? reading.notation.given.timeZone
   if (zone === undefined) return withoutZone(text, "2025-01-31T14:30[Europe/Berlin]")
-  const zoned = inZone(text, written, zone)
-  return zoned instanceof Refusal ? zoned : `${new Date(zoned.epochMilliseconds).toISOString()}[${zone}]`
+  const millis = inZone(text, written, zone)
+  return millis instanceof Refusal ? millis : `${new Date(millis).toISOString()}[${zone}]`
 }

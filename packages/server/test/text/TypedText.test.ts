@@ -122,6 +122,18 @@ describe("a date", () => {
     ["2025-01-31 14:30", refused("[timeZone]")],
     ["2025-01-31T14:30[Mars/Base]", refused("unknown time zone")],
     ["2025-01-31T14:30+05:00[Europe/Berlin]", refused("has an offset")],
+    ["2025-03-30T02:30+01:00[Europe/Berlin]", refused("has an offset")],
+    ["2025-03-30T02:30+02:00[Europe/Berlin]", refused("has an offset")],
+    ["2025-10-26T02:30+02:00[Europe/Berlin]", at("2025-10-26T00:30Z")],
+    ["2025-10-26T02:30+01:00[Europe/Berlin]", at("2025-10-26T01:30Z")],
+    ["2025-07-01T12:00Z[Europe/Berlin]", at("2025-07-01T12:00Z")],
+    ["1890-01-01T12:00+00:53[Europe/Berlin]", at("1890-01-01T11:06:32Z")],
+    // Midnight is skipped on the first of these days, and repeated on the second.
+    ["2025-03-09[America/Havana]", at("2025-03-09T05:00Z")],
+    ["2025-11-02[America/Havana]", at("2025-11-02T04:00Z")],
+    ["2025-07-01T12:00[BST]", refused("unknown time zone")],
+    ["2025-07-01T12:00[cet]", at("2025-07-01T10:00Z")],
+    ["+275760-09-13[UTC]", refused("is not a date")],
     ["", refused("empty")],
     ...["2025-02-30", "2025-02-29", "2025-13-01", "13/13/2025", "0.14.2025"].map((text): [string, unknown] => [
       text,
