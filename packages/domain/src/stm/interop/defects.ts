@@ -6,19 +6,23 @@ const nameOf = (label: string | undefined): string =>
 /** The kinds of work that Effect does once for several callers. */
 export type SharedKind = "cache" | "resource" | "batch"
 
+const notValidated = "A read in Tx.outside is not validated at the commit."
+
 const sharedWorkAdvice: Record<SharedKind, string> = {
   cache:
     "fills a cache from the store (Cache, ScopedCache, PersistedCache, Effect.cached, or a resolver with a cache). " +
     "The cache could keep a value that is never committed, so the transaction was refused. " +
-    "Wrap the lookup in Tx.outside. If the transaction needs the current value, read it without the cache.",
+    "Read the value once without the cache, and pass it on. If a stale value does no harm, wrap the lookup in Tx.outside. " +
+    notValidated,
   resource:
     "acquires a shared resource that uses the store (RcRef, RcMap, LayerMap or Stream.share). " +
     "The resource would outlive a rollback, so the transaction was refused. " +
-    "Wrap the acquisition and the release in Tx.outside, or get the resource before the transaction.",
+    "Wrap the acquisition and the release in Tx.outside, or get the resource before the transaction. " +
+    notValidated,
   batch:
     "uses the store through a plain RequestResolver. " +
     "Its batch does not run in the transaction of each caller, so the transaction was refused. " +
-    "Wrap the whole resolver in Tx.resolver."
+    "What the batch has written by itself stays. Wrap the whole resolver in Tx.resolver."
 }
 
 /** Work that Effect shares between callers has used the transaction of one of them. That transaction wrote nothing. */

@@ -14,7 +14,6 @@ export type AnyFiber = Fiber.Fiber<unknown, unknown>
 export interface FiberInternals {
   readonly _stack?: ReadonlyArray<{ readonly onExit?: unknown; readonly payload?: unknown }>
   readonly _observers?: ReadonlyArray<unknown> | undefined
-  readonly _parent?: AnyFiber | undefined
   _interruptedCause?: Cause.Cause<never> | undefined
   readonly interruptible?: boolean
   supervisor?: Supervisor | undefined

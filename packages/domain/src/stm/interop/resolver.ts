@@ -14,7 +14,6 @@ import * as Fiber from "effect/Fiber"
 import type * as Request from "effect/Request"
 import type * as RequestResolver from "effect/RequestResolver"
 import type { AnyFiber } from "./fibers.ts"
-import { clearBatch, noteOwnBatch } from "./foreignBatches.ts"
 import { attemptAround, type GuardedAttempt } from "./GuardedAttempt.ts"
 import { assignWork, type SharedWork, sharedWorkOf } from "./sharedWork.ts"
 
@@ -40,7 +39,6 @@ export const perTransaction = <A extends Request.Any>(
   const preCheck = (entry: Entry): boolean => {
     const caller = Fiber.getCurrent()
     const attempt = caller?.context === entry.context ? attemptOf(caller) : undefined
-    if (attempt !== undefined) noteOwnBatch(caller!)
     origins.set(entry, { attempt, work: attempt && sharedWorkOf(caller!, attempt), complete: entry.completeUnsafe })
     return self.preCheck?.(entry) ?? true
   }
@@ -66,7 +64,6 @@ export const perTransaction = <A extends Request.Any>(
 
   const runSubBatch = (entries: NonEmptyArray<Entry>, key: unknown, batch: Fiber.Fiber<unknown, unknown>) =>
     Effect.withFiber((fiber) => {
-      clearBatch(fiber)
       assignWork(fiber, () => workOf(entries, [batch, fiber]))
       return self.runAll(entries, key)
     }).pipe(

@@ -34,13 +34,16 @@ export interface SharedWork {
 const state = sharedByCopies("sharedWork", () => ({
   /** The shared work of fibers whose own stack does not show it. */
   workOf: new WeakMap<AnyFiber, () => SharedWork | undefined>(),
-  /** Number of fibers that are blocked in a body. */
+  /** Number of fibers that are blocked in a body. While there is none, no user of a store is noted. */
   blocked: 0,
+  /** The number of each fiber's latest wait in a body. */
+  waits: new WeakMap<AnyFiber, number>(),
+  lastWait: 0,
   /**
-   * The fibers that have begun a transaction while a body was blocked. Also has the `cache` of each: an internal object
-   * of Effect's fibers, by which `hasUsedStore` recognizes the batch that a fiber belongs to.
+   * The fibers that have begun a transaction while a body was blocked, with the `lastWait` of that time. Also has the
+   * `cache` of each: an object of Effect's fibers, by which `hasUsedStore` recognizes the batch that a fiber belongs to.
    */
-  storeUsers: new WeakSet<object>()
+  storeUsers: new WeakMap<object, number>()
 }))
 
 const nestedWork = (enclosingWork: SharedWork | undefined, kind: SharedKind, fiber: AnyFiber): SharedWork => ({
@@ -99,15 +102,18 @@ export const refusingTxRefs = refusingState(() => {
  * the batch resumes such a caller. So this remembers the fiber, and `noteResumed` looks it up.
  */
 export const noteStoreUser = (fiber: AnyFiber): void => {
-  if (state.blocked > 0 && !fiber.getRef(IsOutside)) state.storeUsers.add(fiber).add(fiber.cache)
+  if (state.blocked > 0 && !fiber.getRef(IsOutside))
+    state.storeUsers.set(fiber, state.lastWait).set(fiber.cache, state.lastWait)
 }
 
 /**
- * Whether a fiber, or the batch that it runs, has used the store. The fibers that a batch forks inherit its `cache`
- * object.
+ * Whether a fiber, or the batch that it runs, has used the store since a wait began. The fibers that a batch forks
+ * inherit its `cache` object.
  */
-const hasUsedStore = (fiber: AnyFiber): boolean =>
-  state.storeUsers.has(fiber) || (state.storeUsers.has(fiber.cache) && sharedKindOf(fiber) === "batch")
+const hasUsedStore = (fiber: AnyFiber, wait: number): boolean => {
+  const isUser = (user: object): boolean => (state.storeUsers.get(user) ?? 0) >= wait
+  return isUser(fiber) || (isUser(fiber.cache) && sharedKindOf(fiber) === "batch")
+}
 
 /** Called when a fiber of a body starts another one. `isRoot` says that Effect names no parent for it. */
 export const inheritWork = (fiber: AnyFiber, starter: AnyFiber, attempt: GuardedAttempt, isRoot: boolean): void => {
@@ -117,7 +123,10 @@ export const inheritWork = (fiber: AnyFiber, starter: AnyFiber, attempt: Guarded
 }
 
 /** Called when a fiber of a body blocks. */
-export const noteBlocked = (): void => void state.blocked++
+export const noteBlocked = (fiber: AnyFiber): void => {
+  state.blocked++
+  state.waits.set(fiber, ++state.lastWait)
+}
 
 /**
  * Called when a blocked fiber of a body continues. If it was resumed by a batch of requests that has used the store
@@ -127,6 +136,6 @@ export const noteResumed = (fiber: AnyFiber, attempt: GuardedAttempt): void => {
   state.blocked--
   const resumer = Fiber.getCurrent()
   if (resumer === undefined || isInterrupted(fiber)) return
-  if (hasUsedStore(resumer) && waitsForRequest(fiber))
+  if (hasUsedStore(resumer, state.waits.get(fiber)!) && waitsForRequest(fiber))
     attempt.refuse(new SharedWorkInTransaction(attempt.label, "batch"))
 }

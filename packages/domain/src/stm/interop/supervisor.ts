@@ -1,6 +1,6 @@
 /**
  * Follows the fibers of a transaction's body with a `Supervisor` of Effect. When one starts, blocks, continues or ends,
- * this notifies the *guards* that refuse what can't work in a body: `sharedWork.ts`, `foreignBatches.ts` and `races.ts`.
+ * this notifies the *guards* that refuse what can't work in a body: `sharedWork.ts` and `races.ts`.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -9,7 +9,6 @@ import * as Supervisor from "effect/Supervisor"
 import * as Tracer from "effect/Tracer"
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { AnyFiber, FiberInternals } from "./fibers.ts"
-import { addBlocked, noteOwnBatch, removeBlocked } from "./foreignBatches.ts"
 import { attemptAround } from "./GuardedAttempt.ts"
 import { tracerOfBody } from "./promisesInBody.ts"
 import { followRaces, racesOf } from "./races.ts"
@@ -22,22 +21,19 @@ const supervisor = sharedByCopies("supervisor", (): Supervisor.Supervisor => ({
     if (attempt === undefined || starter === undefined) return
     const isRoot = parent === undefined
     if (isRoot && attemptAround(starter)?.transaction !== attempt.transaction) return
-    if (isRoot) noteOwnBatch(starter)
     inheritWork(fiber, starter, attempt, isRoot)
     followRaces(attempt).onStart(fiber, starter, isRoot)
   },
   onBlock(fiber) {
     const attempt = attemptAround(fiber)
     if (attempt === undefined) return
-    noteBlocked()
-    addBlocked(fiber)
+    noteBlocked(fiber)
     racesOf(attempt)?.onBlock(fiber)
   },
   onUnblock(fiber) {
     const attempt = attemptAround(fiber)
     if (attempt === undefined) return
     noteResumed(fiber, attempt)
-    removeBlocked(fiber)
     racesOf(attempt)?.onUnblock(fiber)
   },
   onEnd(fiber, exit) {

@@ -48,7 +48,7 @@ export class ForeignBailout extends Error {
   constructor(label: string | undefined, bailout: unknown) {
     super(
       `The transaction ${shown(label)} got the bailout that ended another attempt, from a Deferred, a fiber or a stored Exit. ` +
-        "Nothing was written. Wrap work whose result is shared in Tx.outside.",
+        "Nothing was written. Wrap work whose result is shared in Tx.outside. Its reads are then not validated at the commit.",
       { cause: bailout }
     )
     this.name = "ForeignBailout"

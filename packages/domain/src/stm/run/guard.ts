@@ -7,7 +7,6 @@
 import * as Context from "effect/Context"
 import { invalidInput } from "../../backend/errors.ts"
 import { isInEffectTx, writeInEffectTx } from "../interop/effectTx.ts"
-import { waitBeforeWrite } from "../interop/foreignBatches.ts"
 import { isInPromiseOfBody, refuseEscapedWrite } from "../interop/promisesInBody.ts"
 import { IsOutside, refuseSharedWork } from "../interop/sharedWork.ts"
 import { writesData } from "../interop/strayWrites.ts"
@@ -37,8 +36,6 @@ export const guard: Guard = {
   refuseWrite: (fiber, attempt) => {
     const { engine, journal, transaction } = attempt
     const { context } = fiber
-    const wait = waitBeforeWrite(transaction.fiber)
-    if (wait !== undefined && !fiber.getRef(IsOutside) && writesData(journal)) attempt.suspend(wait)
     const error = isInEffectTx(transaction.context)
       ? writeInEffectTx()
       : (engine.backend.external?.refuseWrite(context) ??

@@ -11,6 +11,7 @@ import {
   Layer,
   LayerMap,
   Pool,
+  type Request,
   RequestResolver,
   Schema,
   Stream,
@@ -47,7 +48,7 @@ describe.each(storeKinds)("a cached lookup %s", (storeKind) => {
       runOn(storeKind, function* (elsewhere) {
         const rate = yield* share(forks[fork]!(tax.get))
         const ignoring = Effect.catchCause(rate, () => Effect.succeed(0))
-        expect(yield* endOf(sell(elsewhere, ignoring))).toMatch(/SharedWorkInTransaction.*"sell".*Tx.outside/)
+        expect(yield* endOf(sell(elsewhere, ignoring))).toMatch(/SharedWorkInTransaction.*"sell".*Tx.outside is not validated/)
         yield* Effect.sleep("1 second")
         expect([yield* rate, yield* stock.get]).toEqual([19, 50])
       })
@@ -129,17 +130,28 @@ describe.each(storeKinds)("a batch %s", (storeKind) => {
     })
   )
 
-  it("that a caller outside has begun writes nothing for a transaction", () =>
+  it("that a caller outside has begun commits by itself, and the transaction that it serves is refused", () =>
     runOn(storeKind, function* () {
-      // Each takes two seconds, so they run together.
-      const refused = Effect.fnUntraced(function* (work: Work) {
-        const write = ask(plainResolver(work))
-        const ends = yield* Effect.all([endOf(write), endOf(Tx.transact(write))], together)
-        expect(ends[1]).toMatch(/SharedWorkInTransaction.*Tx.resolver/)
-      })
-      const write = Effect.as(stock.set(0), 0)
-      yield* Effect.forEach([write, Tx.transact(write), forks["forkChild"]!(write)], refused, together)
-      expect(yield* stock.get).toBe(100)
+      const write = Effect.as(orders.offer(1), 0)
+      for (const work of [write, Tx.transact(write), forks["forkChild"]!(write)]) {
+        const asked = ask(plainResolver(work))
+        const ends = yield* Effect.all([endOf(asked), endOf(withdraw(asked))], together)
+        expect(ends).toEqual(["ok", expect.stringMatching(/SharedWorkInTransaction.*stays.*Tx.resolver/)])
+      }
+      expect([yield* stock.get, yield* orders.size]).toEqual([100, 3])
+    }))
+
+  it("may be answered by a fiber that has used the store earlier, while another transaction was blocked", () =>
+    runOn(storeKind, function* () {
+      yield* Effect.forkChild(Tx.transact(Effect.never), { startImmediately: true })
+      yield* tax.get
+      const batch = yield* Deferred.make<Request.Entry<Ask>>()
+      const handedOver = RequestResolver.make<Ask>(([entry]) =>
+        Effect.andThen(Deferred.succeed(batch, entry), Effect.never)
+      )
+      const withdrawal = yield* Effect.forkChild(endOf(withdraw(ask(handedOver))))
+      ;(yield* Deferred.await(batch)).completeUnsafe(Exit.succeed(50))
+      expect([yield* Fiber.join(withdrawal), yield* stock.get]).toEqual(["ok", 40])
     }))
 
   it("may write beside transactions that wait for another resolver, and for them with Tx.outside or Tx.resolver", () =>
@@ -155,12 +167,14 @@ describe.each(storeKinds)("a batch %s", (storeKind) => {
       expect(yield* stock.get).toBe(96)
     }))
 
-  it("does not wait for a transaction that is blocked in its own batch, in one of Tx.resolver, or in no request", () =>
+  it("that serves no transaction writes while transactions wait for other batches, whoever has begun those", () =>
     runOn(storeKind, function* () {
       const isWritten = yield* Deferred.make<number, unknown>()
       const stuck = Effect.orDie(Deferred.await(isWritten))
       const wrapped = ask(Tx.resolver(plainResolver(stuck)))
-      const waiting = [wrapped, ...[ask(plainResolver(stuck)), wrapped, stuck].map((each) => Tx.transact(each))]
+      const foreign = ask(plainResolver(stuck))
+      const bodies = [foreign, ask(plainResolver(stuck)), wrapped, stuck]
+      const waiting = [foreign, wrapped, ...bodies.map((each) => Tx.transact(each))]
       const write = ask(plainResolver(Effect.as(stock.set(1), 1)))
       yield* Effect.all([...waiting, Deferred.into(write, isWritten)], together)
       expect(yield* stock.get).toBe(1)
