@@ -22,8 +22,8 @@ interface Written {
 }
 
 const dayMillis = 86_400_000
-/** `DateTime` looks at the days around a time, which a `Date` must be able to hold. */
-const maxZonedMillis = 8.6e15
+/** `DateTime` looks at the days around a time, and a `Date` holds only two days more than this. */
+const maxZonedMillis = 8.64e15 - 2 * dayMillis
 
 const yearFirst = /^(\d{4}|[+-]\d{6})([-/.])(\d\d?)\2(\d\d?)(?!\d)/
 const yearLast = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4})(?!\d)/
@@ -123,10 +123,16 @@ const zoneOf = (name: string): DateTime.TimeZone | undefined =>
 export const isTimeZone = (name: string): boolean => zoneOf(name) !== undefined
 
 /** Returns milliseconds since 1970. If the clocks skip a day's midnight, the day begins after the gap. */
-const inZone = (text: string, { hasTime, offset, wallMillis }: Written, name: string): number | Refusal => {
+const inZone = (text: string, written: Written, name: string): number | Refusal => {
+  const { hasTime, offset, wallMillis } = written
   const timeZone = zoneOf(name)
   if (timeZone === undefined) return new Refusal("is in an unknown time zone", { text })
-  if (Math.abs(wallMillis) > maxZonedMillis) return notADate(text)
+  if (Math.abs(wallMillis) > maxZonedMillis) {
+    const shift = Math.sign(wallMillis) * 2 * dayMillis
+    const nearer = inZone(text, { ...written, wallMillis: wallMillis - shift }, name)
+    if (nearer instanceof Refusal) return nearer
+    return Number.isNaN(new Date(nearer + shift).getTime()) ? notADate(text) : nearer + shift
+  }
   if (offset === "Z") return wallMillis
   const at = (disambiguation: DateTime.Disambiguation): DateTime.Zoned =>
     DateTime.makeZonedUnsafe(wallMillis, { timeZone, adjustForTimeZone: true, disambiguation })
@@ -176,7 +182,7 @@ export const readPeriod = (text: string, reading: Reading): Period | Refusal => 
   const written = parse(year === undefined ? text : `${year}-${month ?? "01"}-01`, reading)
   if (written instanceof Refusal) return written
   // Near the end of all dates, a period would have no end.
-  if (Math.abs(written.wallMillis) > maxZonedMillis) return notADate(text)
+  if (Math.abs(written.wallMillis) > 8.6e15) return notADate(text)
   if (written.hasTime) {
     const from = readInstant(text, reading)
     return from instanceof Refusal ? from : { from, until: from + written.unitMillis }

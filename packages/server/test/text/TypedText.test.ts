@@ -133,7 +133,8 @@ describe("a date", () => {
     ["2025-11-02[America/Havana]", at("2025-11-02T04:00Z")],
     ["2025-07-01T12:00[BST]", refused("unknown time zone")],
     ["2025-07-01T12:00[cet]", at("2025-07-01T10:00Z")],
-    ["+275760-09-13[UTC]", refused("is not a date")],
+    ["+275760-09-13[Asia/Tokyo]", at("+275760-09-12T15:00Z")],
+    ["+275760-09-13[America/Lima]", refused("is not a date")],
     ["", refused("empty")],
     ...["2025-02-30", "2025-02-29", "2025-13-01", "13/13/2025", "0.14.2025"].map((text): [string, unknown] => [
       text,
