@@ -498,6 +498,27 @@ onPostgres("PostgresTx", (on) => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
+  test("a job reports progress inside a bare sql.withTransaction, which refuses its other writes", function* (t) {
+    const jobs = DJobs.make("imports", { value: Schema.String, checkpoint: Schema.Int })
+    const { withTransaction } = t.sql
+    const seen: Array<unknown> = []
+    const handle = Effect.fnUntraced(function* (_: string, run: DJobs.Run<unknown, Store, number>) {
+      const look = Effect.map(Tx.outside(jobs.get(run.id)), (job) => seen.push(Option.getOrThrow(job).progress))
+      yield* withTransaction(Effect.all([t.insert("a"), run.progress(1), look]))
+      yield* Effect.andThen(Tx.transact(withTransaction(run.progress(2))), look)
+      for (const write of [run.complete(), run.saveCheckpoint(1), run.postpone(1), names.set("lost", 1)])
+        seen.push(
+          /survive a rollback/.test(yield* refusal(withTransaction(Tx.transact(Effect.all([run.progress(0), write])))))
+        )
+      // In a joint transaction, it is a write as any other, which the rollback to a savepoint discards.
+      const undone = Effect.flip(withTransaction(Effect.andThen(run.progress(4), Effect.fail("undone"))))
+      yield* Effect.andThen(PostgresTx.transact(Effect.all([run.progress(3), undone, look])), look)
+    })
+    yield* Effect.andThen(jobs.add("rows.csv"), jobs.process(handle))
+    assert.deepStrictEqual(seen, [1, 2, true, true, true, true, 2, 3])
+    assert.deepStrictEqual(yield* t.written, [["a"], []])
+  })
+
   test("refuses a write in a second client's bare transaction, inside or around PostgresTx.transact", function* (t) {
     const second = yield* Effect.provide(
       makeTable(t.location),

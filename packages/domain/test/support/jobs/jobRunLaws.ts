@@ -177,6 +177,22 @@ const copies: Law = {
   })
 }
 
+const progressInEffectTx: Law = {
+  name: "a handler reports progress inside Effect.tx, but can't complete its job there",
+  run: Effect.gen(function* () {
+    const jobs = DJobs.make("law-progress-in-tx", { value: Schema.Int })
+    yield* jobs.add(1, { id: "a" })
+    yield* jobs.process((_, run) =>
+      Effect.gen(function* () {
+        yield* Effect.tx(run.progress(50))
+        ensure(Option.getOrThrow(yield* jobs.get("a")).progress === 50, "the progress is stored")
+        const { message } = yield* Effect.flip(Effect.tx(run.complete()))
+        ensure(message.includes("inside Effect.tx"), message)
+      })
+    )
+  })
+}
+
 const exactResults: Law = {
   name: "the result of a job reads as it was returned, also if JSON has one form for several of its types",
   run: Effect.gen(function* () {
@@ -321,6 +337,7 @@ export const jobRunLaws: ReadonlyArray<Law> = [
   retriedSchedule,
   removingItself,
   copies,
+  progressInEffectTx,
   exactResults,
   changedResults,
   lossyResults,

@@ -28,6 +28,7 @@ import {
   type Attempt,
   attemptKey,
   Backoffs,
+  independently,
   Batches,
   callSite,
   CancelWatch,
@@ -426,7 +427,7 @@ const remoteRunOf = <A, B>({ name, send }: Stub<JobsTable<A, B>>, lease: HeldLea
       )
     ),
     saveCheckpoint: (checkpoint) => orFailIfLost(send("saveCheckpoint", { id, checkpoint })),
-    progress: (progress) => orFailIfLost(send("progress", { id, progress })),
+    progress: (progress) => independently(orFailIfLost(send("progress", { id, progress }))),
     postpone: (delay) =>
       Effect.flatMap(inMillis("A delay", delay), (delayMillis) =>
         Effect.map(orFailIfLost(send("postpone", { id, delayMillis })), () => void (item.isPostponed = true))

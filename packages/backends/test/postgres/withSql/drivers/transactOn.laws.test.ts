@@ -98,6 +98,24 @@ const ofEachClient = (test: Test): void => {
     assert.deepStrictEqual(yield* t.written, both())
   })
 
+  test("lets a transaction of the client report a job's progress, but not complete the job", function* (t) {
+    const runPromise = Effect.runPromiseWith(yield* Effect.context<Store>())
+    const jobs = DJobs.make("jobs", { value: Schema.String })
+    for (const transaction of ownTransactionsOf(t.client.pool)) {
+      yield* jobs.add("rows.csv")
+      const report = (run: DJobs.Run) =>
+        Effect.gen(function* () {
+          yield* run.progress(50)
+          assert.strictEqual(Option.getOrThrow(yield* jobs.get(run.id)).progress, 50)
+          return yield* refusal(run.complete())
+        })
+      yield* jobs.process((_, run) =>
+        Effect.promise(async () => assert.match(await transaction(() => runPromise(report(run))), /survive a rollback/))
+      )
+    }
+    assert.include(yield* jobs.counts, { active: 0, waiting: 0, delayed: 0 })
+  })
+
   test("lets a transaction of the client read, lock, use toSql and Tx.outside, and others write", function* (t) {
     const run = Effect.runPromiseWith(yield* Effect.context<Store>())
     const jobs = DJobs.make("jobs", { value: Schema.String })

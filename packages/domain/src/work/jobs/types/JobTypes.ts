@@ -251,7 +251,8 @@ export interface Run<in out B = unknown, out R = Store, out C = unknown> extends
    */
   readonly postpone: (delay: Duration.Input) => Effect.Effect<void, LeaseLost | StoreError, R>
   /**
-   * Reports the handler's progress as `Job.progress`. Accepts any JSON value.
+   * Reports the handler's progress as `Job.progress`. Accepts any JSON value. In a transaction of Weft, it shows at the
+   * commit. In a plain SQL transaction or in `Effect.tx`, it shows immediately, and stays after a rollback.
    *
    * - Errors: `LeaseLost` if the job no longer belongs to this run. `InvalidInput` if the value is not JSON.
    * - Conflicts: changes of this job, such as a cancel.
