@@ -2,21 +2,9 @@
  * No write of a lock's work commits after the lock is lost, by whichever way it reaches the lock's store. Correct
  * programs are not refused.
  */
+import { AsyncLocalStorage } from "node:async_hooks"
 import { describe, expect, it } from "@effect/vitest"
-import {
-  Clock,
-  Context,
-  Deferred,
-  Effect,
-  type Exit,
-  Fiber,
-  Layer,
-  Logger,
-  Option,
-  Schedule,
-  Schema,
-  type Scope
-} from "effect"
+import { Clock, Context, Deferred, Effect, Fiber, Layer, Logger, Option, Schedule, Schema, type Scope } from "effect"
 import { SocketServer } from "effect/socket"
 import { Coordination, DCounter, DJobs, Lock, Store, Tenants, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -31,6 +19,7 @@ import { remote as far } from "../../packages/domain/test/support/FarStore.ts"
 import { longQueueTime } from "../../packages/server/test/support/longQueueTime.ts"
 
 type Work<A = unknown> = Effect.Effect<A, unknown>
+type Snapshot = ReturnType<typeof AsyncLocalStorage.snapshot>
 type Service = Backend["Service"]
 
 const paid = DCounter.make("paid")
@@ -91,6 +80,9 @@ const test = (name: string, body: () => Effect.gen.Return<void, unknown, Scope.S
 const errorOf = (work: Effect.Effect<unknown, unknown, Scope.Scope>) => Effect.map(Effect.exit(work), String)
 const inAsyncCode = (work: Work): Work =>
   Effect.tryPromise({ try: async () => Effect.runPromise(await Promise.resolve(work)), catch: String })
+/** Runs work in the async context of other code, as a timer does that this code has started. */
+const asTimerOf = (code: () => Snapshot, work: Work): Work =>
+  Effect.flatten(Effect.promise(() => code()(() => Effect.runPromiseExit(work))))
 const refusal = /lock on \/bonus.*was lost.*nothing was written.*Lock.unfenced/
 
 describe.each(wayNames.flatMap((holder) => wayNames.map((writer) => [holder, writer] as const)))(
@@ -212,21 +204,66 @@ describe.each(wayNames)("with the lock of %s", (name) => {
     expect(yield* total).toBe(2)
   })
 
-  test("async code that outlives the work is fenced if the work was interrupted, and not if it has ended", function* () {
-    const { add, lock, total } = yield* setUp
-    const [begun, released] = [yield* Deferred.make<void>(), Promise.withResolvers<void>()]
-    const late: Array<Promise<Exit.Exit<unknown, unknown>>> = []
-    const start = Effect.sync(() => late.push(released.promise.then(() => Effect.runPromiseExit(add(1)))))
-    yield* lock.withLock(start)
-    const stuck = lock.withLock(Effect.all([start, Deferred.succeed(begun, undefined), Effect.never]))
-    yield* Effect.raceFirst(stuck, Deferred.await(begun))
+  /** Interrupts work under a lock after `work` has begun. `late` writes as a timer that the work has started would. */
+  const interrupting = Effect.fnUntraced(function* (work: Work, stop: "timeout" | "loss" = "timeout") {
+    const { add, lock, lose, semaphore, total } = yield* setUp
+    const begun = yield* Deferred.make<void>()
+    let inWork!: Snapshot
+    const start = Effect.sync(() => (inWork = AsyncLocalStorage.snapshot()))
+    const all = Effect.all([start, work, Deferred.succeed(begun, undefined), Effect.never], { concurrency: 4 })
+    const locked = lock.withLock(semaphore(all))
+    if (stop === "timeout") yield* Effect.raceFirst(locked, Deferred.await(begun))
+    else {
+      const holder = yield* Effect.forkChild(locked)
+      yield* Effect.all([
+        Deferred.await(begun),
+        lose,
+        Effect.exit(asTimerOf(() => inWork, add(0))),
+        Fiber.await(holder)
+      ])
+    }
     // A release over a network is not awaited.
     yield* lock.withLock(Effect.void)
-    released.resolve()
-    const [ended, interrupted] = yield* Effect.promise(() => Promise.all(late))
-    expect(ended!._tag).toBe("Success")
-    expect(String(interrupted)).toMatch(/was released when that work was interrupted/)
+    return { late: asTimerOf(() => inWork, add(1)), total }
+  })
+
+  test("async code that outlives the work may write, if that has ended or was interrupted in no promise", function* () {
+    const { late, total } = yield* interrupting(Effect.void)
+    yield* late
     expect(yield* total).toBe(1)
+    const { add, lock, total: other } = yield* setUp
+    const inWork = yield* lock.withLock(Effect.sync(() => AsyncLocalStorage.snapshot()))
+    yield* asTimerOf(() => inWork, add(1))
+    expect(yield* other).toBe(1)
+  })
+
+  test("interrupted work is fenced until the last promise that it was awaiting has settled", function* () {
+    const [first, second] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+    const scope = yield* Effect.scope
+    // This fiber outlives the work, and its later promise does not count.
+    const background = Effect.andThen(
+      Effect.promise(() => first.promise),
+      Effect.promise(() => new Promise(() => {}))
+    )
+    const { late, total } = yield* interrupting(
+      Effect.andThen(
+        Effect.forkIn(background, scope, { startImmediately: true }),
+        Effect.tryPromise(() => second.promise)
+      )
+    )
+    for (const settle of [first.resolve, second.reject]) {
+      expect(yield* errorOf(late)).toMatch(/was released when that work was interrupted/)
+      settle()
+      yield* Effect.promise(() => Promise.resolve())
+    }
+    yield* late
+    expect(yield* total).toBe(1)
+  })
+
+  test("work that has lost its lock stays fenced, although it awaits no promise", function* () {
+    const { late, total } = yield* interrupting(Effect.void, "loss")
+    expect(yield* errorOf(late)).toMatch(/nothing was written/)
+    expect(yield* total).toBe(0)
   })
 })
 

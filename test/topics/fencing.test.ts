@@ -1,4 +1,5 @@
 /** What the handler of a subscription's worker may write, while its worker has its turn and after it has lost it. */
+import { AsyncLocalStorage } from "node:async_hooks"
 import { Context, Deferred, Effect, Fiber, Latch, Layer, Logger, Schema, type Scope } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { describe, expect, it } from "vitest"
@@ -34,7 +35,7 @@ describe.each(["on a store", "in a typed client", "in a client without async con
   const h = side === "on a store" ? api : (Collections.remote(api) as unknown as typeof api)
 
   /** A browser has no async context, by which a lock also follows its work. */
-  const start = (handler: Step, options?: { grace: "1 minute" }) =>
+  const start = (handler: Step, options?: { grace: "1 minute" | 0 }) =>
     Effect.flatMap(h.changes.subscribe("copy", { from: "start" }), (subscription) => {
       const forget = Effect.sync(() => side.includes("without") && setInherited([]))
       return Effect.forkScoped(subscription.worker(() => Effect.andThen(forget, handler), options))
@@ -76,7 +77,10 @@ describe.each(["on a store", "in a typed client", "in a client without async con
     const first = Deferred.into(Effect.forkIn(background, scope, { startImmediately: true }), forked)
     // The stop interrupts the handler of a later message.
     const later = Effect.andThen(isBusy.open, Effect.never)
-    const worker = yield* start(Effect.suspend(() => (Deferred.isDoneUnsafe(forked) ? later : first)))
+    const worker = yield* start(
+      Effect.suspend(() => (Deferred.isDoneUnsafe(forked) ? later : first)),
+      { grace: 0 }
+    )
     yield* Effect.all([changes.publish("shipped"), isBusy.await, Fiber.interrupt(worker), endSessions])
     yield* Effect.all([replies.offer("delivered"), Effect.flatMap(Deferred.await(forked), Fiber.join)])
     expect(yield* status.get).toBe("delivered")
@@ -88,11 +92,23 @@ describe.each(["on a store", "in a typed client", "in a client without async con
       const write = Effect.provideContext(h.status.set("paid"), yield* Effect.context<Store>())
       let late: Promise<unknown>
       const call = Effect.promise(() => (late = resumed.promise.then(() => Effect.runPromiseExit(write))))
-      const worker = yield* start(Effect.all([call, begun.open], { concurrency: 2 }))
+      const worker = yield* start(Effect.all([call, begun.open], { concurrency: 2 }), { grace: 0 })
       yield* Effect.all([begun.await, Fiber.interrupt(worker), endSessions])
       resumed.resolve()
       expect(String(yield* Effect.promise(() => late))).toContain("nothing was written")
       expect(yield* status.get).toBe("placed")
+    })
+
+  if (!side.includes("without"))
+    test("leaves running a timer that writes after a stop has interrupted it", function* () {
+      const begun = Deferred.makeUnsafe<ReturnType<typeof AsyncLocalStorage.snapshot>>()
+      const write = Effect.provideContext(h.status.set("paid"), yield* Effect.context<Store>())
+      const startTimer = Effect.suspend(() => Deferred.succeed(begun, AsyncLocalStorage.snapshot()))
+      const worker = yield* start(Effect.andThen(startTimer, Effect.never), { grace: 0 })
+      const asTimer = yield* Deferred.await(begun)
+      yield* Fiber.interrupt(worker)
+      yield* Effect.promise(() => asTimer(() => Effect.runPromise(write)))
+      expect(yield* status.get).toBe("paid")
     })
 
   test("writes to a partition", function* () {

@@ -5,20 +5,21 @@
  *   fiber starts afterwards, until the scope closes. It stops earlier once a `guard` has reported its loss, so that the
  *   program can react. If the fiber has ended, as the side of a race does, the lock fences the fibers of its scope.
  * - Async code under `withLock` or `guard` may call `runPromise`, which starts with another context. The lock fences
- *   such calls until the work has ended by itself. After an interruption it fences them for good, because Effect can't
- *   stop a promise.
+ *   such calls until the work has ended. Effect can't stop a promise, so interrupted work has ended only when the
+ *   promises that it was awaiting have settled. Work that is interrupted by the loss of the lock stays fenced for good.
  *
  * Both follow the work by Node's async context (`interop/asyncContext.ts`). Clients of a server use this too, so it
  * imports nothing of the engine.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import * as Scope from "effect/Scope"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
-import { endRegion, inherited, outerOf, type Region, setInherited, withRegion } from "../interop/asyncContext.ts"
+import { endRegion, inherited, inheritedLocks, type Region, setInherited, withRegion } from "../interop/asyncContext.ts"
 import { type Fence, Fences, fencesIn } from "./LockFences.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
@@ -50,8 +51,6 @@ const LastIgnored = Context.Reference<number>("@weft/domain/LastIgnoredFence", {
 
 const none: ReadonlyArray<Fence> = []
 
-const isLock = (region: Region): region is AmbientFence => region.kind === "lock"
-
 const mayHaveAny = (): boolean => state.scopedCount > 0 || inherited().length > 0
 
 export const makeAmbient = (fence: Fence): AmbientFence => ({
@@ -73,6 +72,18 @@ export function* startedUnder<A>(ambient: AmbientFence, work: A): Iterable<A> {
   } finally {
     setInherited(before)
   }
+}
+
+/**
+ * Ends the fence of work that has ended with `exit`. A timer or a socket that the work was the first to use has inherited
+ * the fence, and serves other callers too. So only a lost lock may leave the fence in place.
+ */
+export const endFence = (ambient: AmbientFence, exit: Exit.Exit<unknown, unknown>): void => {
+  if (!Exit.hasInterrupts(exit)) return endRegion(ambient)
+  ambient.onSettled = () => {
+    if (!ambient.fence.wasLost()) endRegion(ambient)
+  }
+  if (!ambient.promises?.size) ambient.onSettled()
 }
 
 /** Fences the current fiber until its scope closes. Call this in an uninterruptible region. */
@@ -97,12 +108,8 @@ export const fenceUntilClosed = (ambient: AmbientFence): Effect.Effect<void, nev
     })
   )
 
-/** Yields the inherited locks that are not over, the newest first. */
-function* inheritedLocks(): Generator<AmbientFence> {
-  // The cast is right, because only locks are linked.
-  for (let at = inherited().find(isLock); at !== undefined; at = outerOf(at) as AmbientFence | undefined)
-    if (!at.isOver) yield at
-}
+// The cast is right, because each region of a lock is an ambient fence.
+const inheritedFences = inheritedLocks as () => Iterable<AmbientFence>
 
 /**
  * Yields the ambient fences that apply to a fiber, some of them twice. It stops at the first one that is ignored, so the
@@ -112,7 +119,7 @@ function* applyingTo(fiber: AnyFiber): Generator<Fence> {
   const lastIgnored = fiber.getRef(LastIgnored)
   const scope = Context.getOrUndefined(fiber.context, Scope.Scope)
   const scoped = (scope && state.byScope.get(scope)) ?? []
-  for (const { fence, number } of inheritedLocks()) {
+  for (const { fence, number } of inheritedFences()) {
     if (number <= lastIgnored) break
     yield fence
   }
@@ -151,7 +158,7 @@ export const isStillUnder = (fiber: AnyFiber, fence: Fence): boolean =>
  * the next part. So the interruption of one part does not fence what the earlier ones have left running.
  */
 export const fenceNextPart = (fence: Fence): AmbientFence => {
-  for (const region of inheritedLocks()) if (region.fence === fence) endRegion(region)
+  for (const region of inheritedFences()) if (region.fence === fence) endRegion(region)
   const ambient = makeAmbient(fence)
   setInherited(withRegion(ambient))
   return ambient

@@ -1,7 +1,7 @@
 /**
  * Passes a list from a fiber to all work that it starts, even through promises and `runPromise`, which lose Effect's
  * context. It has the locks (`fences/ambientFences.ts`), open transactions of SQL clients (`strayWrites.ts`), and the
- * promises that a transaction awaits (`promisesInBody.ts`).
+ * promises that a transaction awaits (`promises.ts`).
  *
  * The list is in Node's `AsyncLocalStorage`, which Effect restores whenever it resumes a fiber. The storage is made at
  * the first use. A browser has none, so its list stays empty.
@@ -23,6 +23,10 @@ export interface Region {
   outer?: Region | undefined
   /** Only for a lock: how many more may be linked to it before `link` drops the locks that are over. */
   linksLeft?: number | undefined
+  /** Only for a lock: the pending promises that its work awaits, or has awaited until it was interrupted. */
+  promises?: Set<object> | undefined
+  /** Only for a lock whose work was interrupted: called when the last of `promises` has settled. */
+  onSettled?: (() => void) | undefined
 }
 
 type Inherited = ReadonlyArray<Region>
@@ -71,9 +75,15 @@ export const withRegion = (region: Region): Inherited => {
 }
 
 /** Returns the next lock that is not over, and unlinks those in between. */
-export const outerOf = (lock: Region): Region | undefined => {
+const outerOf = (lock: Region): Region | undefined => {
   while (lock.outer?.isOver === true) lock.outer = lock.outer.outer
   return lock.outer
+}
+
+/** Yields the inherited locks that are not over, the newest first. */
+export function* inheritedLocks(): Generator<Region> {
+  for (let at = inherited().find(({ kind }) => kind === "lock"); at !== undefined; at = outerOf(at))
+    if (!at.isOver) yield at
 }
 
 /** Locks may end in any order, and would stay in memory. So this walks through them whenever their number has doubled. */

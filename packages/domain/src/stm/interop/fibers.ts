@@ -1,38 +1,38 @@
 /**
  * Reads and changes the fields of a fiber that Effect does not publish, mostly to notice or intercept its interruption.
- * A later Effect may change these fields, so each engine runs `checkInterruptions` when it opens.
+ * A later Effect may change these fields, so `selfCheck.ts` has a probe for each.
  */
 import type * as Cause from "effect/Cause"
-import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import { constVoid } from "effect/Function"
 import type { Supervisor } from "effect/Supervisor"
-import { unknownEffect } from "../../backend/errors.ts"
 
 export type AnyFiber = Fiber.Fiber<unknown, unknown>
 
 export interface FiberInternals {
-  readonly _stack?: ReadonlyArray<{ readonly onExit?: unknown; readonly payload?: unknown }>
+  readonly _stack?: ReadonlyArray<FrameInternals>
   readonly _observers?: ReadonlyArray<unknown> | undefined
   _interruptedCause?: Cause.Cause<never> | undefined
   readonly interruptible?: boolean
   supervisor?: Supervisor | undefined
 }
 
+/** A frame of a fiber's stack. */
+export interface FrameInternals {
+  readonly onExit?: unknown
+  readonly payload?: unknown
+  readonly iterator?: unknown
+}
+
+/** Effect's primitive for a wait. */
+export interface WaitInternals {
+  readonly register: (resume: (result: unknown) => void, signal: unknown) => unknown
+}
+
 export const isInterruptible = (fiber: AnyFiber): boolean => (fiber as FiberInternals).interruptible === true
 
 /** Whether a fiber was interrupted, even if it still runs. */
 export const isInterrupted = (fiber: AnyFiber): boolean => (fiber as FiberInternals)._interruptedCause !== undefined
-
-/** Dies with `UnsupportedEffect` if `isInterrupted` is wrong about a fiber before or after its interruption. */
-export const checkInterruptions = (): Effect.Effect<void> => {
-  const fiber = Effect.runFork(Effect.uninterruptible(Effect.never))
-  const wasInterrupted = isInterrupted(fiber)
-  fiber.interruptUnsafe()
-  return !wasInterrupted && isInterrupted(fiber)
-    ? Effect.void
-    : Effect.die(unknownEffect("tell whether a fiber is interrupted"))
-}
 
 /**
  * Calls `intercept` instead of each interruption of a fiber, and returns the function that ends this. Does nothing if the

@@ -13,7 +13,7 @@ import { isUntraced } from "../../backend/untraced.ts"
 
 type AnyFiber = Fiber.Fiber<unknown, unknown>
 
-/** The tracer of a transaction's body whose caller has none (`promisesInBody.ts`). Nothing collects its spans. */
+/** The tracer of a transaction's body or a lock's work whose caller has none (`promises.ts`). Nothing collects its spans. */
 export interface StandInTracer extends Tracer.Tracer {
   readonly isStandIn: true
 }

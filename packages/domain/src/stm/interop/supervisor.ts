@@ -6,11 +6,10 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
-import * as Tracer from "effect/Tracer"
 import { sharedByCopies } from "../../backend/copies.ts"
 import type { AnyFiber, FiberInternals } from "./fibers.ts"
 import { attemptAround } from "./GuardedAttempt.ts"
-import { tracerOfBody } from "./promisesInBody.ts"
+import { followingPromises } from "./promises.ts"
 import { followRaces, racesOf } from "./races.ts"
 import { inheritWork, noteBlocked, noteResumed, refusingTxRefs } from "./sharedWork.ts"
 
@@ -47,9 +46,8 @@ const combinedWith = (other: Supervisor.Supervisor | undefined): Supervisor.Supe
 
 /** Adds the guards to the context of a fiber that begins a transaction. */
 export const withGuards = (context: Context.Context<never>, fiber: AnyFiber): Context.Context<never> =>
-  context.pipe(
+  followingPromises(context, fiber).pipe(
     Context.add(Supervisor.Supervisor, combinedWith(fiber.cache.supervisor)),
-    Context.add(Tracer.Tracer, tracerOfBody(fiber.cache.tracer)),
     Context.add(Effect.Transaction, refusingTxRefs)
   )
 

@@ -26,9 +26,9 @@ import { StoreError } from "../../../backend/StoreError.ts"
 import type { Stamp } from "../../../core/keys/Key.ts"
 import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.ts"
 import type { Grace } from "../../../stm/client/Grace.ts"
-import { fenceNextPart } from "../../../stm/fences/ambientFences.ts"
+import { type AmbientFence, endFence, fenceNextPart } from "../../../stm/fences/ambientFences.ts"
 import { type Fence, Fences, fencesIn } from "../../../stm/fences/LockFences.ts"
-import { endRegion, type Region } from "../../../stm/interop/asyncContext.ts"
+import { followingPromises } from "../../../stm/interop/promises.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 import { crashMessage, isCulprit } from "../../leases/crashes.ts"
 import { type GraceOptions, retryUnreadableMillis } from "../../leases/leasedRuns.ts"
@@ -110,7 +110,9 @@ const fencingWrites = <A, E>(slot: Effect.Effect<A, E, any>, context: Context.Co
   }
   const fences = [...fencesIn(context), foreign]
   return Effect.ensuring(
-    Effect.setContext(slot, Context.add(context, Fences, fences)),
+    Effect.withFiber((fiber) =>
+      Effect.setContext(slot, Context.add(followingPromises(context, fiber), Fences, fences))
+    ),
     Effect.sync(() => fences.pop())
   )
 }
@@ -120,7 +122,7 @@ export class SubscriptionWorker<M extends Positioned> {
   /** The context inside the lock, while the slot runs. */
   private locked!: Context.Context<any>
   /** The ambient fence of the running handler. */
-  private ambient!: Region
+  private ambient!: AmbientFence
   private readonly options: SubscriptionOptions | undefined
   private readonly retries: MessageRetries
   /** Stores the end of the last delivery. It is idempotent. */
@@ -146,8 +148,7 @@ export class SubscriptionWorker<M extends Positioned> {
       // The next take stores the outcome, because a take can be interrupted while it waits for the store. It does not wait
       // for the effect of `end`, so the outcome is noted immediately.
       end: (held, exit) => {
-        // The promise of an interrupted handler may still be running.
-        if (!Exit.hasInterrupts(exit)) endRegion(this.ambient)
+        endFence(this.ambient, exit)
         if (Exit.isSuccess(exit)) this.unsettled = { session: held.session, settle: held.acknowledge }
         else if (Cause.hasInterruptsOnly(exit.cause)) this.cancel(held)
         else this.fail(held, exit.cause)

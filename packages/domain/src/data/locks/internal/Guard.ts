@@ -5,15 +5,21 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import * as Exit from "effect/Exit"
 import type * as Scope from "effect/Scope"
 import { withoutPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
-import { type AmbientFence, fenceUntilClosed, makeAmbient, startedUnder } from "../../../stm/fences/ambientFences.ts"
+import {
+  type AmbientFence,
+  endFence,
+  fenceUntilClosed,
+  makeAmbient,
+  startedUnder
+} from "../../../stm/fences/ambientFences.ts"
 import { type Fence, Fences } from "../../../stm/fences/LockFences.ts"
 import { endRegion } from "../../../stm/interop/asyncContext.ts"
 import { asOwnSide } from "../../../stm/interop/ownRaces.ts"
+import { followingPromises } from "../../../stm/interop/promises.ts"
 import type { SessionEnd } from "../../sessions/SessionEnd.ts"
 import { inTimeSlices } from "../../sessions/TimeSlices.ts"
 import { addHolderSession } from "../../../stm/client/cutOff.ts"
@@ -129,12 +135,11 @@ export abstract class Guard<R> implements Fence {
         })
         child.addObserver((exit) => {
           unsubscribe()
-          // A promise that the work has waited for may still be running, so an interruption leaves its fence in place.
-          if (!Exit.hasInterrupts(exit)) endRegion(ambient)
+          endFence(ambient, exit)
         })
         // The fiber ends with the work, so its context need not be restored.
         const fenced = addHolderSession(
-          Context.add(child.context, Fences, [...child.getRef(Fences), this]),
+          Context.add(followingPromises(child.context, child), Fences, [...child.getRef(Fences), this]),
           this.session
         )
         child.setContext(Context.add(fenced, Lock.Holding, [...child.getRef(Lock.Holding), this]))
