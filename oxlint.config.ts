@@ -289,7 +289,10 @@ const layers = [
 const impure =
   "Date performance setTimeout setInterval setImmediate queueMicrotask Promise process console crypto globalThis navigator fetch require"
 const driver = "core/ has no clock, randomness, scheduling or I/O. Leave it to the driver."
-const temporal = { name: "Temporal", message: "Some builds of Node 26 and some browsers lack it. Use Effect's DateTime." }
+const temporal = {
+  name: "Temporal",
+  message: "Some builds of Node 26 and some browsers lack it. Use Effect's DateTime."
+}
 const everyTest = "Run every test, or use skipIf with the reason in the name."
 const shared = "Test files share a process. Pass it as an argument."
 

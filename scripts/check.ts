@@ -67,7 +67,11 @@ const onlyByName: ReadonlyArray<Check> = [
   { name: "api", command: ["node", "scripts/api.ts"], hint: "the part of publish that compares with api/" },
   { name: "install", command: ["node", "scripts/install-check.ts"], hint: "the packages install by npm and pnpm" },
   { name: "runtimes", command: ["node", "scripts/release/runtimes-check.ts"], hint: "bundles, Bun and Deno" },
-  { name: "effects", command: ["node", "scripts/release/effects-check.ts"], hint: "the oldest and the newest Effect" },
+  {
+    name: "effects",
+    command: ["node", "scripts/release/effects-check.ts"],
+    hint: "the oldest and the newest accepted Effect"
+  },
   { name: "next", command: ["node", "scripts/release/next-check.ts"], hint: "the guide's Next.js application" },
   { name: "deploy", command: ["node", "scripts/release/deploy-check.ts"], hint: "the recipes in deploy/" },
   { name: "redis", command: ["node", "scripts/release/redis-check.ts"], hint: "the newest Redis and Valkey" },

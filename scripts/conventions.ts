@@ -30,7 +30,7 @@ const privateClasses =
 const ownState =
   "lastKey classNames databaseIds nestingKeys loaded usedBytes absent descriptions codecs last " +
   "problems waits checkTimer known sharedWriter knownCompatible lastSession warned frozen kinds maps " +
-  "fieldNumbers lastFieldNumber " +
+  "fieldNumbers lastFieldNumber changedFields " +
   "contentsByValue maskPrefixes noKeys noCells noEntries noStamps scripts lastSent quietUntilMillis atExit " +
   "rotations outlines cellTexts parsedByText cachedChars sharedMeter lastParsed radosClients lastKeyBuffer " +
   "splitCache indexCache keptFieldsCache decodedByAttempt nextNumber lastDenied permitSummaries"
@@ -82,7 +82,7 @@ const rules: ReadonlyArray<Rule> = [
     files: /^packages\/domain\/src\/(?!stm\/interop\/)/,
     line: new RegExp(effectInternals.map(({ source }) => source).join("|")),
     unless: /"effect\/schema\//,
-    message: "Effect may change this in any version: use it only in interop/, with a check that notices a change"
+    message: "Effect may change this in any version: use it only in interop/, with a probe in selfCheck.ts"
   },
   {
     files: published,

@@ -83,7 +83,7 @@ jobs:
       matrix:
         include:
           - { name: macOS, os: macos-latest }
-          - { name: newest Effect, os: ubuntu-latest, effect: "4" }
+          - { name: newest patch of Effect, os: ubuntu-latest, effect: "4.2" }
     runs-on: ${{ matrix.os }}
     timeout-minutes: 20
     steps:
@@ -97,7 +97,7 @@ jobs:
       # Each workspace pins Effect's packages. All must move together, or the tests would load two copies.
       - if: matrix.effect
         run: |
-          sed -i -E 's#("(effect|@effect/[a-z-]+)": ")(${{ matrix.effect }}\.)#\1^\3#g' package.json {apps,packages}/*/package.json
+          sed -i -E 's#("(effect|@effect/[a-z-]+)": ")(${{ matrix.effect }}\.)#\1~\3#g' package.json {apps,packages}/*/package.json
           npm update effect @effect/{atom-react,platform-node,platform-node-shared,sql-pg,vitest}
           npm ls effect
           npm run check -- types

@@ -102,7 +102,7 @@ const checkRaft = async (older: string, newer: string) => {
 
 try {
   const range: string = readJson(root, "packages/domain/package.json").peerDependencies.effect
-  const [oldest = range.replace("^", ""), newest = range] = process.argv.slice(2)
+  const [oldest = range.replace("~", ""), newest = range] = process.argv.slice(2)
   const effects = [install("older", oldest), install("newer", newest)] as const
   const checks = { "stored values": checkValues, "running workflows": checkWorkflows, "one Raft cluster": checkRaft }
   for (const [title, check] of Object.entries(checks)) {

@@ -5,7 +5,7 @@ import { constVoid } from "effect/Function"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type ChangesRequest, type Limits } from "@weft/domain/Backend"
-import { checkFormat, epochAfter } from "@weft/domain/unstable"
+import { checkEffect, epochAfter } from "@weft/domain/unstable"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, CommitRequest, ReadReply, ReadRequest, Reply } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -53,7 +53,7 @@ export const make = Effect.fnUntraced(function* (options: Options) {
     return yield* invalidInput(
       "The name of a Ceph store must be valid Unicode, without a NUL character. Nothing was opened."
     )
-  yield* checkFormat
+  yield* checkEffect
   yield* convertOptions(() => responseTimeoutSecondsOf(options))
   const ownLimits = yield* convertOptions(() => givenLimits(options.limits))
   const limits = { ...(yield* DefaultLimits), ...ownLimits }

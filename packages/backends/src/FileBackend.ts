@@ -6,7 +6,7 @@ import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import type * as Stream from "effect/Stream"
 import { Backend, type Capabilities, type ChangesRequest, type Limits } from "@weft/domain/Backend"
-import { checkFormat } from "@weft/domain/unstable"
+import { checkEffect } from "@weft/domain/unstable"
 import { rules } from "@weft/domain/core/commits/Apply"
 import type { Change, ReadRequest } from "@weft/domain/core/commits/Commit"
 import * as MachineLimits from "@weft/domain/core/commits/Limits"
@@ -82,7 +82,7 @@ export const layer = (options: Options): Layer.Layer<Backend, StoreError.StoreEr
 
 export const make = Effect.fnUntraced(function* (options: Options) {
   yield* requireKnownOptions("FileBackend", options, optionNames)
-  yield* checkFormat
+  yield* checkEffect
   if (!(yield* MayCreate) && !existsSync(options.path)) return yield* noStore(`the file ${options.path}`)
   yield* (yield* BeforeFileOpens)({ path: options.path, journal: options.journal ?? "wal" })
   const pollMillis = yield* convertOptions(() => wholeMillis("pollInterval", options.pollInterval ?? defaultPollMillis))

@@ -36,10 +36,13 @@ export const closedError = (): Reasons.StoreError =>
     "The store was closed while this process was still using it. Nothing was written. Keep its Layer open until all fibers have ended."
   )
 
+/** The version of Effect that Weft is tested with. A test compares it with each `package.json`. */
+export const effectVersion: string = "4.2.3"
+
 /** The error if Effect has changed an internal that Weft depends on. `what` is what Weft then can't do. */
 export const unknownEffect = (what: string): Reasons.StoreError =>
   unsupportedEffect(
-    `With the installed version of Effect, Weft can't ${what}. Nothing was written. Install the version that Weft's README names, or a newer Weft.`
+    `With the installed version of Effect, Weft can't ${what}. Nothing was written. Install effect ${effectVersion}, or a Weft that supports your version.`
   )
 
 type CodeOf<Reason> = "code" extends keyof Reason ? NonNullable<Reason["code"]> : never

@@ -48,7 +48,9 @@ describe.each(storeKinds)("a cached lookup %s", (storeKind) => {
       runOn(storeKind, function* (elsewhere) {
         const rate = yield* share(forks[fork]!(tax.get))
         const ignoring = Effect.catchCause(rate, () => Effect.succeed(0))
-        expect(yield* endOf(sell(elsewhere, ignoring))).toMatch(/SharedWorkInTransaction.*"sell".*Tx.outside is not validated/)
+        expect(yield* endOf(sell(elsewhere, ignoring))).toMatch(
+          /SharedWorkInTransaction.*"sell".*Tx.outside is not validated/
+        )
         yield* Effect.sleep("1 second")
         expect([yield* rate, yield* stock.get]).toEqual([19, 50])
       })

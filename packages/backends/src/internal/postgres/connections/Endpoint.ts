@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { SqlError } from "effect/sql/SqlError"
 import { typeId } from "@weft/domain/core/typeId"
-import { invalidInput } from "@weft/domain/internal/errors"
+import { effectVersion, invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { currentLeaseMillis } from "@weft/domain/internal/SessionEnd"
 import type { OutageLog } from "@weft/domain/internal/client"
@@ -66,7 +66,7 @@ const importDriver = async () => {
   try {
     return await import("@effect/sql-pg/PgConnection")
   } catch (cause) {
-    const message = `The store "postgres" needs a package that is not installed. Nothing was opened. Run: npm install @effect/sql-pg`
+    const message = `The store "postgres" needs a package that is not installed. Nothing was opened. Run: npm install @effect/sql-pg@~${effectVersion}`
     throw invalidInput(message, { cause })
   }
 }
