@@ -47,9 +47,12 @@ const Go = DurableDeferred.make("go", { success: Schema.Int })
 const [holder, waiter] = [{ id: "holder" }, { id: "waiter" }]
 
 const workerWith = (begun: Set<string>) =>
-  Sync.toLayer(({ id }) => Effect.suspend(() => (begun.add(id), DurableDeferred.await(Go)))).pipe(
-    Layer.provideMerge(WeftWorkflow.layer())
-  )
+  Sync.toLayer(({ id }) =>
+    Effect.andThen(
+      Effect.sync(() => begun.add(id)),
+      DurableDeferred.await(Go)
+    )
+  ).pipe(Layer.provideMerge(WeftWorkflow.layer()))
 
 export const startWorkflows = Effect.gen(function* () {
   const id = yield* Sync.execute(holder, { discard: true })

@@ -150,10 +150,12 @@ it("a read-only user's read with a decoding default is no refusal, but its write
       const refused = Effect.map(get("/metrics"), (text) =>
         Number(/^weft_server_refusals_total.* (\d+)$/m.exec(text)?.[1] ?? 0)
       )
-      const pricesOf = <F extends Schema.Struct.Fields>(fields: F) =>
-        DMap.make("prices", { key: Schema.String, value: Schema.Struct({ cents: Schema.Int, ...fields }) as any })
-      yield* pricesOf({}).set("tea", { cents: 1 }).pipe(as(admin))
-      const prices = pricesOf({ unit: Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("kg"))) })
+      const [key, cents] = [Schema.String, Schema.Int]
+      yield* DMap.make("prices", { key, value: Schema.Struct({ cents }) })
+        .set("tea", { cents: 1 })
+        .pipe(as(admin))
+      const unit = Schema.String.pipe(Schema.withDecodingDefaultKey(Effect.succeed("kg")))
+      const prices = DMap.make("prices", { key, value: Schema.Struct({ cents, unit }) })
       expect(yield* prices.values().pipe(as(shop))).toEqual([{ cents: 1, unit: "kg" }])
       expect(yield* refused).toBe(0)
       yield* Effect.flip(prices.set("tea", { cents: 2, unit: "g" }).pipe(as(shop)))
