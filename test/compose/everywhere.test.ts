@@ -18,16 +18,18 @@ const adviceToLeave = /outside|(before|after|around) the transaction|out of it|p
 
 /** Returns the advice that the error must give for this site and feature, or `undefined` if the call must work. */
 const adviceOf = ({ kind: siteKind }: CallSite, { count, kind, name }: Feature): RegExp | undefined => {
-  if (siteKind === "plain" || kind === "reads") return undefined
   if (siteKind === "workflow")
-    return count === undefined || isSafeToReplay.test(name) ? undefined : /outside a step.* Activity/
-  if (kind === "commitsAlone") return undefined
+    return (count === undefined && kind !== "reads" && !/^(Tx: live|Migrations)$/.test(name)) ||
+      isSafeToReplay.test(name)
+      ? undefined
+      : /outside a step.* Activity/
+  if (siteKind === "plain" || kind === "reads" || kind === "commitsAlone") return undefined
   if (kind === "writes") return siteKind === "query" ? /may only read.* server function/ : undefined
   if (siteKind === "query") return /client make the other call.* RPC of your own/
   return siteKind === "function" ? /job with a result.* lock, let the client.* RPC of your own/ : adviceToLeave
 }
 
-/** What the function of a workflow may do outside its steps, besides reading. */
+/** What the function of a workflow may do outside its steps. */
 const isSafeToReplay = /^(WeftWorkflow|WeftPersistence)/
 
 /** Calls a feature from a site, and returns what is wrong, if anything. */

@@ -7,6 +7,7 @@ import * as Clock from "effect/Clock"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { Fiber } from "effect/Fiber"
+import { Random } from "effect/Random"
 import { sharedByCopies } from "../copies.ts"
 
 /** Effect's own clock. Other clocks, for example those of tests, have timers of their own and are used as they are. */
@@ -59,13 +60,18 @@ export const observedClock = (clock: Clock.Clock, onRead: (fiber: Fiber<unknown,
   return Object.create(clock, { ...Object.getOwnPropertyDescriptors(members), [isObserved]: { value: true } })
 }
 
-/** The `Clock` of a workflow's function refuses timers. Under this key, it has the clock that it wraps. */
-export const realClock = Symbol.for("@weft/domain/realClock")
+/** The `Clock` and the `Random` of a workflow's function replay. Under this key, each has the service that it wraps. */
+export const realService = Symbol.for("@weft/domain/realClock")
 
-/** Allows timers, even in a workflow's function. Steps need that, and the timeouts and backoffs of Weft's own calls. */
+/**
+ * Gives back the real time, timers and random numbers, even in a workflow's function. Steps need that, and the timeouts,
+ * backoffs and ids of Weft's own calls.
+ */
 export const withRealTimers = <R>(context: Context.Context<R>): Context.Context<R> => {
-  const real: Clock.Clock | undefined = Reflect.get(Context.get(context, Clock.Clock), realClock)
-  return real === undefined ? context : Context.add(context, Clock.Clock, real)
+  const clock: Clock.Clock | undefined = Reflect.get(Context.get(context, Clock.Clock), realService)
+  if (clock === undefined) return context
+  const random = Context.get(context, Random)
+  return Context.add(Context.add(context, Clock.Clock, clock), Random, Reflect.get(random, realService) ?? random)
 }
 
 export const onRealTimers = <A, E, R>(self: Effect.Effect<A, E, R>) => Effect.updateContext(self, withRealTimers<R>)

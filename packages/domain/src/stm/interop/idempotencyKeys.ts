@@ -6,7 +6,7 @@
  * key, the vendor would respond with the cancelled booking.
  *
  * `Activity.idempotencyKey` hashes the id of the execution and a name. The id must stay, because signals are sent to
- * it. So `handleJob.ts` gives such an execution a `WebCrypto` that puts a salt before the hashed text.
+ * it. So `functionContext.ts` gives such an execution a `WebCrypto` that puts a salt before the hashed text.
  */
 import type { WebCrypto } from "effect/crypto/WebCrypto"
 

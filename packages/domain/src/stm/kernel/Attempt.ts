@@ -273,6 +273,9 @@ export class Attempt implements TxView, TransactionHandle {
         const error = guard.refuseWrite(fiber, this)
         if (error !== undefined) throw error
         checkWrites(this)
+      } else {
+        const refusal = guard.refuseRead(fiber, this)
+        if (refusal !== undefined) return refusal
       }
       if (options.readOnly === true && !this.transaction.isWriter) this.forgetReads()
       return mayReturn(this.root) ? Exit.succeed(value) : restartExit
@@ -283,6 +286,9 @@ export class Attempt implements TxView, TransactionHandle {
         this.nextFreeIndex = nextFreeIndex
         return this.performAfterSuspension(operation, fiber, opening)
       }
+      // A wait and an error also depend on what the operation has read.
+      const refusal = guard.refuseRead(fiber, this)
+      if (refusal !== undefined) return refusal
       if (thrown === retry) {
         this.addWaitingFiber(fiber)
         return this.retryExit

@@ -128,6 +128,8 @@ export interface Guard {
   enter(attempt: Attempt): void
   /** Returns a failure if a fiber must not use the attempt. */
   refuseUse(fiber: AnyFiber, attempt: Attempt): Effect.Effect<never> | undefined
+  /** Returns a failure if a fiber must not get the result of an operation that has written nothing. */
+  refuseRead(fiber: AnyFiber, attempt: Attempt): Effect.Effect<never> | undefined
   /** Returns an error if a fiber must not make the write that it has just made. */
   refuseWrite(fiber: AnyFiber, attempt: Attempt): StoreError | undefined
   /** Whether the scheduler may pause a fiber within its next few steps. */

@@ -2,7 +2,7 @@
  * Keeps the body of a transaction apart from Effect's shared work, and from transactions of other systems.
  *
  * This is the `Guard` that the kernel calls at the start of each body, before each use of the attempt, and after each
- * write. It connects the kernel, which imports nothing of `interop/`, with the checks in that folder.
+ * read and write. It connects the kernel, which imports nothing of `interop/`, with the checks in that folder.
  */
 import * as Context from "effect/Context"
 import { invalidInput } from "../../backend/errors.ts"
@@ -15,7 +15,7 @@ import { afterYield, isPauseNear } from "../interop/withoutYield.ts"
 import { engineIn } from "../engine/Engine.ts"
 import type { Guard } from "../kernel/EngineParts.ts"
 import { Transaction } from "../kernel/Transaction.ts"
-import { InWorkflow } from "../context/inWorkflow.ts"
+import { InWorkflow, refuseInWorkflow } from "../context/inWorkflow.ts"
 import { withObservedClock } from "../context/lifetime.ts"
 
 export const guard: Guard = {
@@ -32,6 +32,8 @@ export const guard: Guard = {
   isPauseNear,
   afterYield,
   refuseUse: refuseSharedWork,
+  refuseRead: (fiber, attempt) =>
+    fiber.getRef(InWorkflow) && refuseInWorkflow(fiber, undefined, attempt.label ?? "Tx.transact"),
   // A rollback of an `Effect.tx`, or of a SQL transaction that the attempt is not part of, would not undo the write.
   refuseWrite: (fiber, attempt) => {
     const { engine, journal, transaction } = attempt

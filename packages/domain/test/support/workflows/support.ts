@@ -123,6 +123,12 @@ export const scenario = Effect.fnUntraced(function* (
     // The job of the execution. Its `failure` says why the execution has stalled or halted.
     job: Effect.map(executions.queue(workflow._tag).get(id), Option.getOrUndefined),
     start: call(workflow.execute({ key: "a" }, { discard: true })),
+    /** Starts the execution as 2f76a096e did, without a seed. Use it before `work`. */
+    startWithoutSeed: Effect.gen(function* () {
+      yield* call(workflow.execute({ key: "a" }, { discard: true }))
+      const { seed: _, ...start } = (yield* executions.entry([name, id], "start"))!
+      yield* executions.setStart([name, id], start)
+    }),
     result: call(workflow.execute({ key: "a" })),
     interrupt: call(workflow.interrupt(id)),
     resume: call(workflow.resume(id)),

@@ -45,7 +45,7 @@ const onlyInSteps: Record<string, WorkflowCode> = {
 for (const [what, part] of Object.entries(onlyInSteps))
   law(`${what} outside a step halts the execution, and works once moved into a step`, function* () {
     let code = part
-    const app = yield* scenario(() => inOrder(counter.get, code))
+    const app = yield* scenario(() => code)
     yield* Effect.all([queue.offer(1), app.work, app.start, wait3s])
     assert.match(
       (yield* app.job)!.failure!,

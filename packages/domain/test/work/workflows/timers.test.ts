@@ -10,7 +10,6 @@ import * as DMap from "../../../src/data/collections/map/DMap.ts"
 import * as View from "../../../src/data/collections/View.ts"
 import { Archive, Backup, Migrations } from "../../../src/index.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
-import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
 import { stableText } from "../../support/stableText.ts"
 import { promiseOf, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
@@ -27,25 +26,41 @@ import {
 } from "./laws.ts"
 
 const nineDays = sleep("until delivery", 9 * 86_400_000)
-const refusal = /Effect.sleep, Effect.timeout or a Schedule outside a step/
 
 describe("a timer outside a step", () => {
-  const timers: Record<string, (work: WorkflowCode) => WorkflowCode> = {
-    "a sleep": (work) => Effect.delay(work, 1),
-    "a timeout of a step": (work) => Effect.timeout(work, "30 seconds"),
-    "a timeout of a signal": (work) => inOrder(Effect.timeoutOption(signal("never"), "1 day"), work),
-    "a sleep in a fork": (work) => inOrder(Effect.forkChild(Effect.sleep("1 day")), work),
-    "a sleep whose defect is caught": (work) => inOrder(Effect.exit(Effect.sleep(1)), work),
-    "a sleep in Tx.outside": (work) => inOrder(Tx.outside(Effect.sleep(1)), work),
-    "a backoff": (work) => inOrder(Effect.retry(Effect.fail("no"), Schedule.spaced(10)), work),
-    "a Pool": (work) =>
-      inOrder(Pool.makeWithTTL({ acquire: Effect.void, min: 1, max: 2, timeToLive: "1 minute" }), work),
-    "an RcMap": (work) =>
-      Effect.flatMap(RcMap.make({ lookup: () => Effect.void, idleTimeToLive: "1 minute" }), (map) =>
-        inOrder(Effect.scoped(RcMap.get(map, 1)), work)
-      )
+  const inFork = (time: string) => new RegExp(`starts a timer of ${time} in a forked fiber.*such as a Pool`)
+  const timers: Record<string, readonly [(work: WorkflowCode) => WorkflowCode, RegExp]> = {
+    "a sleep": [(work) => Effect.delay(work, 1), /sleeps for 1ms outside a step, after the step "charge"/],
+    "a timeout of a step": [
+      (work) => Effect.timeout(work, "30 seconds"),
+      /timeout of 30s outside a step, around the step "ship".*Put the timeout inside the step/
+    ],
+    "a timeout of a step, beside another step": [
+      (work) => inParallel(step("other", Effect.void), Effect.timeout(work, "30 seconds")),
+      /around the step "ship"\./
+    ],
+    "a timeout of a signal": [
+      (work) => inOrder(Effect.timeoutOption(signal("never"), "1 day"), work),
+      /timeout of 1d outside a step, around the signal "never".*Effect.raceFirst with DurableClock.sleep/
+    ],
+    "a timeout of a promise": [(work) => inOrder(Effect.timeout(promiseOf(10), "1 day"), work), inFork("1d")],
+    "a sleep in a fork": [(work) => inOrder(Effect.forkChild(Effect.sleep("1 day")), work), inFork("1d")],
+    "a sleep whose defect is caught": [(work) => inOrder(Effect.exit(Effect.sleep(1)), work), /sleeps for 1ms/],
+    "a sleep in Tx.outside": [(work) => inOrder(Tx.outside(Effect.sleep(1)), work), /sleeps for 1ms/],
+    "a backoff": [(work) => inOrder(Effect.retry(Effect.fail("no"), Schedule.spaced(10)), work), /sleeps for 10ms/],
+    "a Pool": [
+      (work) => inOrder(Pool.makeWithTTL({ acquire: Effect.void, min: 1, max: 2, timeToLive: "1 minute" }), work),
+      inFork("1m")
+    ],
+    "an RcMap": [
+      (work) =>
+        Effect.flatMap(RcMap.make({ lookup: () => Effect.void, idleTimeToLive: "1 minute" }), (map) =>
+          inOrder(Effect.scoped(RcMap.get(map, 1)), work)
+        ),
+      inFork("1m")
+    ]
   }
-  for (const [what, around] of Object.entries(timers))
+  for (const [what, [around, refusal]] of Object.entries(timers))
     law(`${what} stops the execution, which continues after a deploy`, function* ({ does, log, undone }) {
       let code = around(does("ship"))
       const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), code))
@@ -61,6 +76,23 @@ describe("a timer outside a step", () => {
     const app = yield* scenario(() => Effect.sleep(1))
     yield* Effect.all([app.work, app.start, wait3s])
     expect(stableText((yield* app.job)!.failure!)).toMatchSnapshot()
+  })
+
+  law("a backoff after a failed step names that step, and Activity.retry", function* () {
+    const app = yield* scenario(() => Effect.retry(failingStep, Schedule.spaced(10)))
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.match((yield* app.job)!.failure!, /after the step "fails" has failed.*Activity.retry/)
+  })
+
+  law("a sleep in a compensation names what that undoes", function* ({ does }) {
+    const app = yield* scenario(() =>
+      inOrder(
+        Workflow.withCompensation(does("charge"), () => Effect.sleep(1)),
+        failingStep
+      )
+    )
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.include((yield* app.job)!.failure, 'while it undoes the step "charge"')
   })
 
   law("a child under a timeout never starts", function* ({ does, log, undone }) {
@@ -191,7 +223,7 @@ describe("no refusal hits", () => {
     ),
     "a codec that sleeps, in a child": inOrder(
       Child.execute({ text: "a" }),
-      Effect.flatMap(Child.executionId({ text: "a" }), (id) => inOrder(Child.poll(id), WeftWorkflow.get(Child, id)))
+      Effect.flatMap(Child.executionId({ text: "a" }), (id) => Child.poll(id))
     )
   }
   for (const [what, code] of Object.entries(legal))
@@ -241,7 +273,7 @@ describe("no refusal hits", () => {
     "a stream of changes": [Stream.runHead(prices.changes({ from: 0 })), 500]
   }
   for (const [what, [read, outageMillis]] of Object.entries(reads))
-    law(`${what} on a slow store`, function* () {
+    law(`${what} on a slow store, in an execution of an earlier release`, function* () {
       let awayUntil = 0
       const unlessAway = Effect.flatMap(Clock.currentTimeMillis, (now) =>
         now < awayUntil ? Effect.fail(away) : Effect.void
@@ -253,15 +285,15 @@ describe("no refusal hits", () => {
       yield* (yield* openProcess(remote(server))).run(prices.set("tea", 3))
       awayUntil = (yield* Clock.currentTimeMillis) + outageMillis
       const app = yield* scenario(() => inOrder(far.run(read)))
-      yield* Effect.all([app.work, app.start, wait3s])
+      yield* Effect.all([app.startWithoutSeed, app.work, wait3s])
       assert.strictEqual(yield* app.state, "ended")
     })
 
-  law("the wait of a view for its store", function* () {
+  law("the wait of a view for its store, in an execution of an earlier release", function* () {
     const far = yield* openProcess(remote(MemoryBackend.make(), { there: Effect.sleep(20), back: Effect.sleep(20) }))
     const view = yield* far.run(View.make(prices.size, { maxAge: "1 second" }))
     const app = yield* scenario(() => View.current(view))
-    yield* Effect.all([wait3s, app.work, app.start, wait3s])
+    yield* Effect.all([wait3s, app.startWithoutSeed, app.work, wait3s])
     assert.strictEqual(yield* app.state, "ended")
   })
 })

@@ -135,6 +135,7 @@ export const signalItself = Effect.fnUntraced(function* (
   run.changed()
   if (race === undefined) return
   run.uses.set(label, 1)
+  run.values.noteOutcome(coroutine.parent!, label, stored?.at ?? at)
   run.noteCompensationWork(label)
   run.history.noteDelivered(label)
   if (stored === undefined && !mustReplay) run.noteEvent("delivered", race.path, "beforeWork")

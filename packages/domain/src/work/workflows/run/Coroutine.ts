@@ -117,7 +117,7 @@ export class Coroutine {
   }
 
   /** Whether the parent is blocked on the end of this fiber. */
-  private get isJoined(): boolean {
+  get isJoined(): boolean {
     const on = this.parent?.blockedOn
     if (on instanceof Set) return on.has(this.fiber)
     return on === this.fiber || (Array.isArray(on) && on.includes(this.fiber))

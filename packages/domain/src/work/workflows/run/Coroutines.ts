@@ -19,6 +19,8 @@ import { Coroutine, type Compensation, type Interruption, type OuterStep } from 
 
 interface Listener {
   readonly changed: () => void
+  readonly started: (coroutine: Coroutine) => void
+  readonly ended: (coroutine: Coroutine) => void
   readonly compensationsAround: (coroutine: Coroutine) => ReadonlyArray<Compensation>
   /** A coroutine has begun to wait for the end of others. */
   readonly joins: (coroutine: Coroutine, others: ReadonlyArray<Coroutine>) => void
@@ -125,6 +127,7 @@ export class Coroutines implements Supervisor.Supervisor {
     coroutine.isSideOfRace = root === undefined && from === undefined
     if (root !== undefined) this.rootSet.add((root.coroutine = coroutine))
     this.all.set(fiber, coroutine)
+    this.listener.started(coroutine)
     this.running.add(coroutine)
   }
 
@@ -154,6 +157,7 @@ export class Coroutines implements Supervisor.Supervisor {
     this.all.delete(fiber)
     for (const set of [this.running, this.rootSet, this.deferred]) set.delete(coroutine)
     coroutine.signals.copyToOuter()
+    this.listener.ended(coroutine)
     const wasInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
     if (!wasInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
     if (wasInterrupted) this.listener.orphaned(coroutine.children)

@@ -40,6 +40,7 @@ import type { NestedWork } from "./NestedWork.ts"
 import { OwnedWork } from "./OwnedWork.ts"
 import { Patches } from "./Patches.ts"
 import { Renames } from "./Renames.ts"
+import { ReplayedValues } from "./ReplayedValues.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
 import {
@@ -117,8 +118,11 @@ export class WorkflowRun implements RunState {
   readonly renames: Renames
   readonly failures = new Failures()
   readonly owned: OwnedWork = new OwnedWork(this)
+  readonly values: ReplayedValues = new ReplayedValues(this)
   readonly coroutines: Coroutines = new Coroutines({
     changed: () => this.changed(),
+    started: (coroutine) => this.values.noteStart(coroutine),
+    ended: (coroutine) => this.values.noteEnd(coroutine),
     compensationsAround: (coroutine) => this.compensationLog.around(coroutine),
     joins: (coroutine, others) => this.checkJoin(coroutine, others),
     orphaned: (children) => this.owned.orphan(children)
@@ -505,6 +509,7 @@ export class WorkflowRun implements RunState {
     if (!isWork(label)) coroutine.signals.add(label, wait.attempt)
     if (!isFailure(entry)) for (const { labels } of compensations) labels.add(label)
     for (const child of entry.children ?? []) this.owned.hold(coroutine, child)
+    this.values.noteOutcome(coroutine, label, entry.at)
     wait.resume(Effect.succeed(entry))
   }
 

@@ -169,7 +169,7 @@ export interface Values {
   /**
    * The response to a signal, an interrupt or a resume that the function has sent outside a step (`commands.ts`), or a
    * result of `DurableDeferred.into` that its signal does not have (`into.ts`). Or the defaults with which runs read
-   * another entry (`keptDefaults.ts`).
+   * another entry (`keptDefaults.ts`), or the times that the function has read (`ReplayedValues.ts`).
    */
   readonly sent: Schema.Json
   /** The state of a compensation. The entry's name is the label of the work that it undoes. */
@@ -222,6 +222,10 @@ export const Entry = Schema.Struct({
   value: Schema.Json,
   /** Only in `start`: the idempotency prefix that the store had at the first start (`idempotencyPrefix.ts`). */
   prefix: Schema.optionalKey(Schema.String),
+  /** Only in `start`: the seed of the function's `Random`. Earlier releases stored none (`functionContext.ts`). */
+  seed: Schema.optionalKey(Schema.Int),
+  /** Only in `start`: when an execution that has had to wait for its key has begun to run. */
+  admitted: Schema.optionalKey(Schema.Finite),
   /** How many milliseconds a step has run before `at`. */
   took: Schema.optionalKey(Schema.Finite),
   /** How many patches the journal had when a step finished (`MisplacedPatches.ts`). Default: 0. */

@@ -10,8 +10,9 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import { storeNow } from "../../../backend/time/storeTime.ts"
 import type * as DMap from "../../../data/collections/map/DMap.ts"
-import type { Store } from "../../../stm/store/Store.ts"
+import { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
 import { type Entry, isWithheld, type Key, type Ref, waitForKey, withPayload } from "./entries.ts"
@@ -171,7 +172,8 @@ export const beginIfAdmitted = Effect.fnUntraced(function* (
   // An older release has put the interrupt into the inbox.
   const isInterrupted = yield* executions.isInterrupted(ref)
   if (own?.[1].isWaiting === false && !isInterrupted) {
-    yield* Effect.all([executions.setStart(ref, restored), admit(executions, [ref[0], own[0][1]])])
+    const admitted = yield* Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
+    yield* Effect.all([executions.setStart(ref, { ...restored, admitted }), admit(executions, [ref[0], own[0][1]])])
     return true
   }
   yield* job.complete()
