@@ -13,7 +13,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
 import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
-import { StampWire, wire, type Wire } from "../../protocol/Wire.ts"
+import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
 import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { sendItems } from "../writes/largeCalls.ts"
 import { atOnceOrInSteps, stepLimit } from "../writes/largeRemovals.ts"
@@ -119,7 +119,7 @@ const handlerTable = (h: LocalTopic<any>) => {
     // the handler has seen it. If it was `false`, and the store has lost commits since, the next message reports that.
     done: rpc(
       "write",
-      { name, millis: Schema.Int, position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
+      { name, millis: omittable(Schema.Int), position: StampWire, hasMissed: Schema.optional(Schema.Boolean) },
       Schema.Void,
       (p, server) => {
         const { countHandler, takeHandled } = h.subscription(p.name)
@@ -131,7 +131,7 @@ const handlerTable = (h: LocalTopic<any>) => {
         // The handler, or another reader, may have removed the subscription.
         return Effect.asVoid(
           Effect.catchIf(
-            server.orNone(Effect.andThen(taken, countHandler(Exit.void, p.millis))),
+            server.orNone(Effect.andThen(taken, countHandler(Exit.void, p.millis ?? 0))),
             ({ reason }) => reason._tag === "InvalidInput",
             () => Effect.void
           )
