@@ -10,7 +10,6 @@ import { millisOf } from "../../../backend/input/durations.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { storeNow } from "../../../backend/time/storeTime.ts"
 import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
-import { attemptIn } from "../../../stm/context/currentAttempt.ts"
 import { independently } from "../../../stm/interop/strayWrites.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { retryEachTransaction } from "../../../stm/context/outageRetries.ts"
@@ -48,15 +47,6 @@ export const idempotencyKeyOf = (queue: string, { id, metadata: { prefix } }: He
   const key = `${escaped(queue)}:${escaped(id)}`
   return prefix === undefined ? key : `${prefix}:${key}`
 }
-
-/**
- * Progress should show before the handler's SQL transaction commits, and a failed attempt clears it anyway. In a
- * transaction that commits together with the user's SQL, the context must stay: it says which savepoint a write is in.
- */
-const despiteRollback = <C, E, R>(call: Effect.Effect<C, E, R>): Effect.Effect<C, E, R> =>
-  Effect.withFiber(({ context }) =>
-    attemptIn(context)?.transaction.options.external === undefined ? independently(call) : call
-  )
 
 type Step<C> = (tx: TxView, stored: StoredJob) => C
 
@@ -137,7 +127,8 @@ export const runOf = <A, B>(
     ),
     saveCheckpoint: (given) =>
       calls.change("saveCheckpoint", (tx, stored) => withCheckpoint(tx, checkpoints, job.key, stored, given)),
-    progress: (progress) => despiteRollback(calls.change("progress", () => ({ progress: encodeProgress(progress) }))),
+    // Progress should show before the handler's SQL transaction commits, and a failed attempt clears it anyway.
+    progress: (progress) => independently(calls.change("progress", () => ({ progress: encodeProgress(progress) }))),
     postpone: (delay) =>
       Effect.map(
         calls.change("postpone", (tx, { metadata }) => ({
