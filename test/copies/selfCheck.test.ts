@@ -30,7 +30,7 @@ const contents = `
       Effect.provideService(Scheduler.MaxOpsBeforeYield, 5),
       Effect.runPromise
     )
-  globalThis.ends = Promise.all([Layer.build(Store.layerMemory), checkEffect, connect()].map(openWith))`
+  Promise.all([Layer.build(Store.layerMemory), checkEffect, connect()].map(openWith)).then(report)`
 
 const { outputFiles } = await build({ stdin: { contents, resolveDir: root }, bundle: true, write: false })
 /** esbuild puts the path of each module into a comment before it. */
@@ -41,7 +41,7 @@ const open = async (code: string): Promise<Array<string>> => {
   const never = () => 0
   const timers = { setTimeout: never, clearTimeout: never, setImmediate, clearImmediate, queueMicrotask }
   const realm = { ...timers, AbortController, crypto, performance, TextDecoder, TextEncoder, URL }
-  return [...(await runInNewContext(`${code};ends`, realm))]
+  return [...(await new Promise<Array<string>>((report) => runInNewContext(code, { ...realm, report })))]
 }
 
 it.each(fields)("nothing opens if Effect has renamed %s, and the error names the version to install", async (field) => {
