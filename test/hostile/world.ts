@@ -50,7 +50,7 @@ const membersOf = (prefix: string) => {
     }),
     workflow: ServerWorkflow.make(
       Workflow.make(`${prefix.replace(canary, "")} workflow`, { payload, success, idempotencyKey: ({ key }) => key }),
-      { signals: { go: DurableDeferred.make("go", { success: value }) } }
+      { signals: { go: DurableDeferred.make("go", { success: value }) }, allows: () => Effect.succeed(true) }
     )
   }
 }

@@ -72,7 +72,9 @@ export const workflowLaws = (store: EmptyStore): void => {
   law("a client gets the workflow's own result and error, and the first start and signal win", function* () {
     const id = yield* order.start({ key: "a", cents: 5n })
     expect(id).toBe(yield* Order.executionId({ key: "a", cents: 5n }))
-    expect(yield* order.start({ key: "a", cents: 6n })).toBe(id)
+    expect(yield* order.start({ key: "a", cents: 5n })).toBe(id)
+    const { reason } = yield* Effect.flip(order.start({ key: "a", cents: 6n }))
+    expect(reason).toMatchObject({ _tag: "InvalidInput", code: "IdempotencyKeyReused" })
     expect(Option.getOrThrow(yield* untilSuspended(id))).toEqual({
       id,
       state: "suspended",
@@ -81,7 +83,7 @@ export const workflowLaws = (store: EmptyStore): void => {
     })
     yield* Effect.all([order.signal(id, "decided", "yes"), order.signal(id, "decided", "no")], { concurrency: 2 })
     expect(yield* order.awaitResult(id)).toEqual({ cents: 5n, decision: "yes" })
-    yield* Effect.all([order.start({ key: "a", cents: 7n }), order.signal(id, "decided", "no"), order.interrupt(id)])
+    yield* Effect.all([order.start({ key: "a", cents: 5n }), order.signal(id, "decided", "no"), order.interrupt(id)])
     expect(yield* order.awaitResult(id)).toEqual({ cents: 5n, decision: "yes" })
     expect(Option.getOrThrow(yield* order.get(id))).toMatchObject({ state: "ended", outcome: "success" })
     expect(yield* steps.entries()).toEqual([[["a", "reserve"], 1]])

@@ -20,8 +20,8 @@ import type * as Workflow from "effect/workflow/Workflow"
 import type { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { checkOptions } from "@weft/domain/internal/client"
-import { denied, invalidInput } from "@weft/domain/internal/errors"
-import { findExecution, ownExecutions } from "@weft/domain/internal/workflowsForClients"
+import { denied, hasCode, invalidInput } from "@weft/domain/internal/errors"
+import { findExecution, ownExecutions, WorkflowSkipped } from "@weft/domain/internal/workflowsForClients"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -73,10 +73,16 @@ const localOf = (workflow: Workflow.AnyWithProps, signals: Signals, allows?: All
     Effect.flatMap(find(id, operation), (found) => (found ? Effect.succeed(found) : noResult(id, "gone")))
 
   return {
+    hasAllows: allows !== undefined,
     start: Effect.fnUntraced(function* (payload) {
       yield* ownExecutions
+      const id = yield* workflow.executionId(payload)
       // The cast is right, because `execute` has no error with `discard`.
-      const id = yield* withStoreErrors(workflow.execute(payload, { discard: true }) as Effect.Effect<string>)
+      const start = withStoreErrors(workflow.execute(payload, { discard: true }) as Effect.Effect<string>)
+      // A caller who may not use the first execution must not learn how its payload differs.
+      yield* Effect.tapError(start, (error) =>
+        Effect.when(find(id, "start"), Effect.succeed(hasCode(error, "IdempotencyKeyReused")))
+      )
       // The stored payload is the caller's, or that of an earlier start. A denial aborts the transaction.
       if (allows !== undefined) yield* find(id, "start")
       return id
@@ -93,6 +99,10 @@ const localOf = (workflow: Workflow.AnyWithProps, signals: Signals, allows?: All
       if (Exit.isSuccess(exit)) return Result.succeed(exit.value)
       const error = Cause.findErrorOption(exit.cause)
       if (Option.isSome(error)) return yield* Effect.result(redact(error.value))
+      if (Cause.squash(exit.cause) instanceof WorkflowSkipped) {
+        const message = `${nameOf(id)} was skipped, because its open key was full. It has not run. To try again, use another idempotency key`
+        return yield* new NoWorkflowResult({ id, state: "interrupted", isSkipped: true, message })
+      }
       return yield* noResult(id, Cause.hasDies(exit.cause) ? "defect" : "interrupted")
     }),
     get: Effect.fnUntraced(function* (id) {
@@ -113,7 +123,8 @@ const localOf = (workflow: Workflow.AnyWithProps, signals: Signals, allows?: All
  *
  * Each operation needs its own name among the `functions` of a user's permissions. For the workflow `Order`, these are
  * `Order.start`, `Order.awaitResult`, `Order.get`, `Order.interrupt`, and one such as `Order.signal.decided` for each
- * signal. Anyone can compute an id, so a permission covers all executions, except those that `allows` refuses.
+ * signal. Anyone can compute an id, so a permission covers all executions, except those that `allows` refuses. A server
+ * with a `login` therefore needs `allows`.
  */
 export const make = <W extends Workflow.Any, const S extends Signals = {}, R = never>(
   workflow: W,

@@ -1,4 +1,5 @@
 /** Who may do what with a workflow, what they learn, and other releases. `test/servers/workflowLaws.ts` has the laws. */
+import { createServer } from "node:http"
 import { inspect } from "node:util"
 import { Cause, Effect, Exit, Fiber, Layer, Option, Redacted, Schema, type Scope } from "effect"
 import { DurableDeferred, Workflow, type WorkflowEngine } from "effect/workflow"
@@ -13,7 +14,7 @@ import * as Collections from "../src/Collections.ts"
 import * as Login from "../src/Login.ts"
 import * as Permissions from "../src/Permissions.ts"
 import * as ServerWorkflow from "../src/ServerWorkflow.ts"
-import type * as StoreServer from "../src/StoreServer.ts"
+import * as StoreServer from "../src/StoreServer.ts"
 import { Decided, Order, type Refused, signals } from "./support/orderApi.ts"
 import { engineOn, orderWorker } from "./support/orders.ts"
 import { everyone, onSite, type Site } from "./support/simulatedSite.ts"
@@ -57,8 +58,10 @@ const endOf = (call: Step) =>
     onFailure: (error: any) => (StoreError.is(error) ? error.reason._tag : error._tag)
   })
 
+/** A permission covers all executions. */
+const allows = () => Effect.succeed(true)
 const Noted = DurableDeferred.make("noted")
-const plain = { order: ServerWorkflow.make(Order, { signals: { ...signals, noted: Noted } }) }
+const plain = { order: ServerWorkflow.make(Order, { signals: { ...signals, noted: Noted }, allows }) }
 const { order } = Collections.remote(plain)
 const payload = { key: "a", cents: 5n }
 
@@ -83,6 +86,27 @@ it("refuses what is no workflow, no signal or no function", () => {
   expect(() => Api.workflow("Order" as never)).toThrow("Workflow.make")
   expect(() => Api.workflow(Order, { signals: { decided: Schema.String as never } })).toThrow("DurableDeferred.make")
   expect(() => ServerWorkflow.make(Order, { allows: Effect.succeed(true) as never })).toThrow("`allows`")
+})
+
+it("no server with a login takes a workflow without `allows`, even before its Layer is built", () => {
+  const [api, login] = [{ ...plain, open: ServerWorkflow.make(Order) }, loginWith("*")]
+  const servers = (options: { readonly login?: typeof login }) => [
+    () => StoreServer.layerWith(api, options),
+    () => StoreServer.layerRoute(api, { ...options, path: "/" }),
+    () => StoreServer.layerMount(api, { ...options, path: "/", server: createServer() }),
+    () => Collections.layerHandlers(api, options)
+  ]
+  for (const make of servers({ login })) expect(make).toThrow('its workflow "Order" lacks `allows`')
+  for (const make of servers({})) expect(make).not.toThrow()
+})
+
+it("a client's other payload is accepted if the server's workflow lets the first one win", () => {
+  const api = { order: ServerWorkflow.make(WeftWorkflow.withOptions(Order, { onOtherPayload: "ignore" }), { allows }) }
+  const remote = Collections.remote(api).order
+  return withServer(api, function* ({ page }) {
+    const { use } = yield* page("ada")
+    expect(yield* use(remote.start(payload))).toBe(yield* use(remote.start({ ...payload, cents: 6n })))
+  })
 })
 
 const callsOf = (remote: typeof order, id: string, given = payload) => ({
@@ -156,6 +180,8 @@ it("`allows` keeps users from each other's executions, by the stored payload", (
     expect(yield* inWorker(WeftWorkflow.get(Owned, id))).toEqual(Option.none())
     yield* ada.use(remote.start(ofAda))
     expect(yield* eve.use(permittedOf(callsOf(remote as never, id, ofEve)))).toEqual([])
+    const { reason } = yield* Effect.flip(ada.use(remote.start({ ...ofAda, cents: 6n })))
+    expect(reason).toMatchObject({ _tag: "InvalidInput", code: "IdempotencyKeyReused" })
     expect(yield* ada.use(permittedOf(callsOf(remote as never, id, ofAda)))).toEqual(operations)
     expect([...asked]).toEqual(operations)
     const waiting = yield* Effect.forkChild(ada.use(remote.awaitResult(id)))
@@ -166,7 +192,7 @@ it("`allows` keeps users from each other's executions, by the stored payload", (
 
 it("an end user sees no defect, and no details of a StoreError that the workflow has failed with", () => {
   const Failing = Workflow.make("Failing", { payload: {}, idempotencyKey: () => "", error: StoreError })
-  const api = { ...plain, failing: ServerWorkflow.make(Failing) }
+  const api = { ...plain, failing: ServerWorkflow.make(Failing, { allows }) }
   const { failing } = Collections.remote(api)
   return withServer(api, function* ({ page, work }) {
     // An outage would stall the execution, unless it is the value of a signal.
@@ -200,7 +226,7 @@ it("a failed execution keeps a wait open until it is resumed, and `get` shows ne
     idempotencyKey: () => "",
     success: Schema.Int
   }).annotate(Workflow.SuspendOnFailure, true)
-  const api = { flaky: ServerWorkflow.make(Flaky) }
+  const api = { flaky: ServerWorkflow.make(Flaky, { allows }) }
   const { flaky } = Collections.remote(api)
   return withServer(api, function* ({ page, work }) {
     let runs = 0
@@ -232,7 +258,10 @@ it("a wait outlasts the client's timeout, even if it begins while no server is u
 it("a payload or a signal that is too deep to store fails with a typed error", () => {
   const Any = Workflow.make("Any", { payload: { value: Schema.Unknown }, idempotencyKey: () => "" })
   const api = {
-    any: ServerWorkflow.make(Any, { signals: { any: DurableDeferred.make("any", { success: Schema.Unknown }) } })
+    any: ServerWorkflow.make(Any, {
+      signals: { any: DurableDeferred.make("any", { success: Schema.Unknown }) },
+      allows
+    })
   }
   const { any } = Collections.remote(api)
   const deep = JSON.parse("[".repeat(300) + "]".repeat(300))
@@ -258,24 +287,27 @@ it("the server's scheduling applies, which the client does not know", () => {
   const Urgent = WeftWorkflow.withScheduling(Order, ({ cents }) => ({ priority: -Number(cents) }))
   const declared = { order: Api.workflow(Order) }
   const remote = Api.remote(declared).order
-  return withServer(Api.implement(declared, { order: ServerWorkflow.make(Urgent) }), function* ({ page, work }) {
-    const { use } = yield* page("ada")
-    for (const cents of [1n, 3n, 2n]) yield* use(remote.start({ key: `${cents}`, cents }))
-    const invalid = yield* Effect.exit(use(remote.start({ key: "invalid", cents: 5000n })))
-    expect(Exit.isFailure(invalid) && Cause.squash(invalid.cause)).toBeInstanceOf(Collections.ServerDefect)
-    const keys: Array<string> = []
-    const worker = Order.toLayer(({ cents, key }) => Effect.sync(() => ({ cents, decision: `${keys.push(key)}` })))
-    yield* Effect.andThen(work(worker, { concurrency: 1 }), Effect.sleep("1 second"))
-    expect(keys).toEqual(["3", "2", "1"])
-  })
+  return withServer(
+    Api.implement(declared, { order: ServerWorkflow.make(Urgent, { allows }) }),
+    function* ({ page, work }) {
+      const { use } = yield* page("ada")
+      for (const cents of [1n, 3n, 2n]) yield* use(remote.start({ key: `${cents}`, cents }))
+      const invalid = yield* Effect.exit(use(remote.start({ key: "invalid", cents: 5000n })))
+      expect(Exit.isFailure(invalid) && Cause.squash(invalid.cause)).toBeInstanceOf(Collections.ServerDefect)
+      const keys: Array<string> = []
+      const worker = Order.toLayer(({ cents, key }) => Effect.sync(() => ({ cents, decision: `${keys.push(key)}` })))
+      yield* Effect.andThen(work(worker, { concurrency: 1 }), Effect.sleep("1 second"))
+      expect(keys).toEqual(["3", "2", "1"])
+    }
+  )
 })
 
 it("the server's limit of open executions applies, and `allows` gets the payload of one that waits for its key", () => {
   const OneAtATime = WeftWorkflow.withScheduling(Order, ({ cents }) => ({
     open: { key: "all", onFull: cents === 0n ? "skip" : cents < 0n ? "interrupt" : "wait" }
   }))
-  const allows = ({ key }: typeof payload) => Effect.succeed(key !== "forbidden")
-  const api = { order: ServerWorkflow.make(OneAtATime, { signals, allows }) }
+  const unlessForbidden = ({ key }: typeof payload) => Effect.succeed(key !== "forbidden")
+  const api = { order: ServerWorkflow.make(OneAtATime, { signals, allows: unlessForbidden }) }
   const remote = Collections.remote(api).order
   return withServer(api, function* ({ page, work }) {
     yield* work(orderWorker)
@@ -283,7 +315,11 @@ it("the server's limit of open executions applies, and `allows` gets the payload
     const start = (key: string, cents: bigint) => use(remote.start({ key, cents }))
     const [first, second, skipped] = [yield* start("a", 1n), yield* start("b", 2n), yield* start("c", 0n)]
     expect(yield* endOf(start("forbidden", -1n))).toBe("Denied")
-    expect(yield* use(Effect.flip(remote.awaitResult(skipped)))).toMatchObject({ state: "interrupted" })
+    expect(yield* use(Effect.flip(remote.awaitResult(skipped)))).toMatchObject({
+      state: "interrupted",
+      isSkipped: true,
+      message: expect.stringContaining("was skipped")
+    })
     yield* use(remote.signal(second, "decided", "yes"))
     expect(yield* endOf(use(remote.awaitResult(second)))).toBe("waits")
     expect(yield* use(remote.get(second))).toMatchObject({ value: { waitsFor: [{ kind: "key", name: "all" }] } })
@@ -358,7 +394,7 @@ it.each([
 )
 
 it("a client can't send a signal that the server does not list", () =>
-  withServer({ order: ServerWorkflow.make(Order) }, function* ({ page, work }) {
+  withServer({ order: ServerWorkflow.make(Order, { allows }) }, function* ({ page, work }) {
     yield* work(orderWorker)
     const { use } = yield* page("ada", { api: plain })
     const id = yield* use(order.start(payload))
@@ -373,7 +409,7 @@ it("a server that can't read a result says so", () => {
     idempotencyKey: Order.idempotencyKey,
     success: Schema.Int
   })
-  const api = { order: ServerWorkflow.make(Old, { signals }) }
+  const api = { order: ServerWorkflow.make(Old, { signals, allows }) }
   const remote = Collections.remote(api).order
   return withServer(api, function* ({ page, work }) {
     yield* work(orderWorker)
@@ -385,7 +421,7 @@ it("a server that can't read a result says so", () => {
 
 it("refuses a payload that is too deep", () => {
   const Deep = Workflow.make("Deep", { payload: { tree: Schema.Json }, idempotencyKey: () => "one" })
-  const api = { deep: ServerWorkflow.make(Deep) }
+  const api = { deep: ServerWorkflow.make(Deep, { allows }) }
   return withServer(api, function* ({ page }) {
     const tree = JSON.parse("[".repeat(300) + "]".repeat(300))
     const { reason } = yield* Effect.flip((yield* page("ada")).use(Collections.remote(api).deep.start({ tree })))

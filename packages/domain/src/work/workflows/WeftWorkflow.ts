@@ -32,9 +32,11 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
 import * as Workflow from "effect/workflow/Workflow"
 import * as WorkflowEngine from "effect/workflow/WorkflowEngine"
-import { isOutage } from "../../backend/errors.ts"
+import { isSameValue } from "../../backend/content.ts"
+import { invalidInput, isOutage } from "../../backend/errors.ts"
 import { millisOption } from "../../backend/input/durations.ts"
 import { checkOptions } from "../../backend/input/knownOptions.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
@@ -60,26 +62,29 @@ import { keepFirstResult } from "./operations/into.ts"
 import * as Patches from "./operations/patches.ts"
 import type { Next } from "./operations/patches.ts"
 import { runStep } from "./operations/steps.ts"
-import { readForWait } from "./readForWait.ts"
+import { optionsOf } from "./options.ts"
+import { awaitExit, exitOf, retryUnlessGone } from "./results.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import { NestedWork } from "./run/NestedWork.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, CurrentStep, endDryRun, type WorkflowRun } from "./run/WorkflowRun.ts"
-import { prefixes, type Ref } from "./stored/entries.ts"
+import { type Entry, ofPayload, prefixes, type Ref, withPayload } from "./stored/entries.ts"
 import { Executions, now, sleepOf } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { labellingItems } from "./stored/itemMembers.ts"
 import { takenItems } from "./stored/items.ts"
+import { defaultsName, withKeptDefaults } from "./stored/keptDefaults.ts"
 import { repairOnce } from "./stored/openLimits.ts"
-import { decodeExit, defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
+import { defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
 import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
 import * as Scheduling from "./stored/scheduling.ts"
 import { ifOwnEngineOrDie } from "./tenantGuard.ts"
 
-export { type Execution, get, interruptAll, list, remove, resume } from "./manage.ts"
+export { awaitResult, type Execution, get, interruptAll, list, remove, resume } from "./manage.ts"
 export type { Transactor } from "./operations/insideTransaction.ts"
 export { Transact } from "./operations/steps.ts"
+export { withOptions } from "./options.ts"
 export { withScheduling } from "./stored/scheduling.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
@@ -150,7 +155,7 @@ const guarded = Effect.fnUntraced(function* <A, E>(shared: Shared, self: Effect.
 
 const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Workflow.Any, ref: Ref) {
   const { job, result } = yield* executions.find(ref)
-  if (result !== undefined) return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value) })
+  if (result !== undefined) return new Workflow.Complete({ exit: yield* exitOf(executions, workflow, ref, result) })
   if (job?.state === "delayed" && job.failure === undefined) return new Workflow.Suspended({})
   if (sleepOf(job, yield* now) !== undefined) return new Workflow.Suspended({})
   if (job?.state !== "dead" && job?.state !== "cancelled") return undefined
@@ -159,18 +164,17 @@ const poll = Effect.fnUntraced(function* ({ executions }: Shared, workflow: Work
   return new Workflow.Suspended({ cause: Cause.die(defect), failed: true })
 }, Tx.transact)
 
-/** Calls `Tx.retry`, unless the execution has been deleted since the caller started or found it. */
-const retryUnlessGone = Effect.fnUntraced(function* ({ executions }: Shared, ref: Ref) {
-  if (yield* readForWait(executions, executions.journal.has([...ref, "start", ""]))) return yield* Tx.retry
-  const text = `Execution ${ref[1]} of workflow "${ref[0]}" has ended, and its result has expired or was removed`
-  return yield* Effect.die(new Error(text))
-})
-
-const awaitResult = Effect.fnUntraced(function* (shared: Shared, workflow: Workflow.Any, ref: Ref) {
-  const result = yield* shared.executions.results.get(ref)
-  if (Option.isNone(result)) return yield* retryUnlessGone(shared, ref)
-  return new Workflow.Complete({ exit: yield* decodeExit(workflow, result.value.value) })
-}, Tx.transact)
+/** Makes `refuseOther` of a payload. The caller has the services of the Schema, so this runs in its fiber. */
+const refusingOther = ({ executions }: Shared, workflow: Workflow.Any, ref: Ref, given: object, json: Schema.Json) =>
+  Effect.fnUntraced(function* (start: Entry) {
+    const { value } = withPayload(start)
+    if (isSameValue(value, json, "asStored")) return
+    const stored = withKeptDefaults(value, yield* executions.entry(ref, "sent", defaultsName(ofPayload)))
+    const difference = yield* Tx.outside(Payload.knownDifference(workflow.payloadSchema, stored, given, json))
+    if (difference === undefined) return
+    const message = `Execution ${ref[1]} of workflow "${ref[0]}" has the same idempotency key and a different payload: ${difference}. That execution stands, and this call did nothing. Use a new key for each distinct execution. To only wait for the first, use awaitResult. To let the first payload win, set onOtherPayload: "ignore" with WeftWorkflow.withOptions`
+    return yield* invalidInput(message, { code: "IdempotencyKeyReused" })
+  })
 
 /**
  * An unknown execution is a defect, except if the caller is a workflow. A workflow may repeat its call after the other
@@ -223,19 +227,22 @@ const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<Workf
   const execute = Effect.fnUntraced(function* (workflow: Workflow.Any, id: string, given: object, discard: boolean) {
     const ref: Ref = [workflow._tag, id]
     const { label } = jsonCodec(workflow.payloadSchema)
-    const payload = {
-      json: yield* Payload.encode(workflow.payloadSchema, given),
-      scheduling: Scheduling.choose(workflow, given),
-      ...label
-    }
+    const json = yield* Payload.encode(workflow.payloadSchema, given)
+    // A workflow of another engine repeats its call in each replay, and must not be harmed by a deploy.
+    const isCompared = optionsOf(workflow).onOtherPayload !== "ignore" && (yield* CurrentRun) === undefined
+    const refuseOther = isCompared ? refusingOther(shared, workflow, ref, given, json) : undefined
+    const payload = { json, scheduling: Scheduling.choose(workflow, given), refuseOther, ...label }
     const start = Effect.asVoid(Tx.transact(executions.start(ref, payload)))
     if (discard) return yield* guarded(shared, start)
     yield* wait(start)
-    if (workflow.suspendedRetrySchedule === undefined) return yield* wait(awaitResult(shared, workflow, ref))
+    if (workflow.suspendedRetrySchedule === undefined)
+      return new Workflow.Complete({ exit: yield* wait(awaitExit(executions, workflow, ref)) })
     // The caller's schedule limits how long it waits for a suspended execution.
     return yield* wait(
       Tx.transact(
-        Effect.flatMap(poll(shared, workflow, ref), (it) => (it ? Effect.succeed(it) : retryUnlessGone(shared, ref)))
+        Effect.flatMap(poll(shared, workflow, ref), (it) =>
+          it ? Effect.succeed(it) : retryUnlessGone(executions, ref)
+        )
       )
     )
   })
@@ -243,7 +250,7 @@ const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<Workf
     // The cast is right: only a caller with `discard` gets no result.
     execute: (workflow, { discard, executionId, payload }) =>
       execute(workflow, executionId, payload, discard) as Effect.Effect<any>,
-    awaitComplete: (workflow, id) => Effect.asVoid(wait(awaitResult(shared, workflow, [workflow._tag, id]))),
+    awaitComplete: (workflow, id) => Effect.asVoid(wait(awaitExit(executions, workflow, [workflow._tag, id]))),
     poll: (workflow, id) =>
       Effect.map(guarded(shared, poll(shared, workflow, [workflow._tag, id])), Option.fromUndefinedOr),
     interrupt: interrupt("safe"),
@@ -275,9 +282,10 @@ const withChildren = (shared: Shared, defaultExecute: Engine["execute"]): Engine
     const child: Ref = [workflow._tag, executionId]
     const scheduling = Scheduling.choose(workflow, options.payload, run.journal.get("start"))
     const payload = { ...(yield* Payload.make(workflow.payloadSchema, options.payload)), scheduling }
+    const mayOutlive = optionsOf(workflow).onParentSuccess !== "stop"
     return yield* discard
-      ? Effect.as(startChild(run, child, payload, detached), executionId)
-      : awaitChild(run, workflow, child, payload)
+      ? Effect.as(startChild(run, child, payload, detached, mayOutlive), executionId)
+      : awaitChild(run, workflow, child, payload, mayOutlive)
   })
 
 /** The handles of an engine's collections. Like all handles, they belong to no store. */

@@ -11,8 +11,11 @@ import { invalidInput, undecodable } from "../../backend/errors.ts"
 import { Store } from "../../stm/store/Store.ts"
 import { engines } from "./manage.ts"
 import { readForWait } from "./readForWait.ts"
+import { exitOf } from "./results.ts"
 import { type Ref, withPayload } from "./stored/entries.ts"
-import { decodeExit, jsonCodec } from "./stored/outcomes.ts"
+import { jsonCodec } from "./stored/outcomes.ts"
+
+export { WorkflowSkipped } from "./results.ts"
 
 /** The executions of the caller's engine. A call is one transaction, so they must be in the caller's store. */
 export const ownExecutions = Effect.gen(function* () {
@@ -22,14 +25,6 @@ export const ownExecutions = Effect.gen(function* () {
     "A server offers workflows only with Weft's engine on its own Store. Nothing was done. Provide WeftWorkflow.layer() and the server with the same Store"
   )
 })
-
-const orUndecodable = <A>([tag, id]: Ref, what: string, decode: Effect.Effect<A, Schema.SchemaError>) =>
-  Effect.mapError(decode, ({ message }) =>
-    undecodable(
-      `The server can't read the ${what} of execution ${JSON.stringify(id)} of workflow ${JSON.stringify(tag)}: ${message}. Nothing was changed. Give it the Schemas of the workers`,
-      { key: id }
-    )
-  )
 
 /**
  * Returns the effects that decode the payload of an execution, and its `exit` if it has ended. Returns `undefined` if
@@ -43,6 +38,10 @@ export const findExecution = Effect.fnUntraced(function* (workflow: Workflow.Any
   const start = yield* willWait && result === undefined ? readForWait(executions, read) : read
   if (start === undefined) return undefined
   const payload = Effect.suspend(() => jsonCodec(workflow.payloadSchema).decode(withPayload(start).value))
-  const exit = result && Effect.suspend(() => decodeExit(workflow, result.value))
-  return { payload: orUndecodable(ref, "payload", payload), exit: exit && orUndecodable(ref, "result", exit) }
+  const unreadable = ({ message }: Schema.SchemaError) =>
+    undecodable(
+      `The server can't read the payload of execution ${JSON.stringify(id)} of workflow ${JSON.stringify(ref[0])}: ${message}. Nothing was changed. Give it the Schemas of the workers`,
+      { key: id }
+    )
+  return { payload: Effect.mapError(payload, unreadable), exit: result && exitOf(executions, workflow, ref, result) }
 })

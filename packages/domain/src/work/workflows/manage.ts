@@ -10,10 +10,13 @@ import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { checkOptions, requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import * as Secrets from "../../core/values/Secrets.ts"
+import { tracked } from "../../data/leases/LocalWork.ts"
+import { retryEachTransaction } from "../../stm/context/outageRetries.ts"
 import { Store } from "../../stm/store/Store.ts"
 import * as inspect from "./inspect.ts"
 import type { Found, State } from "./inspect.ts"
 import { resumeOnce } from "./operations/commands.ts"
+import { awaitExit } from "./results.ts"
 import type { Shared } from "./run/RunState.ts"
 import { CurrentRun, CurrentStep } from "./run/WorkflowRun.ts"
 import type { Backoff } from "./stored/backoffs.ts"
@@ -182,6 +185,29 @@ export const get = <W extends Workflow.Any>(
   Effect.flatMap(
     withWorkflow(workflow, (found) => inspect.rowOf(found, executionId)),
     (row) => (row === undefined ? Effect.succeedNone : Effect.asSome(withPayload(workflow, row)))
+  )
+
+/**
+ * Waits for the result of an execution, as `execute` does, but needs no payload, and starts nothing. It keeps waiting
+ * through outages, and while the execution is stalled or failed. Joins your transaction. In a workflow, wait with
+ * `execute`, which holds no worker.
+ *
+ * - Errors: those of the workflow. `InvalidInput` if no execution has this id, or if it has expired. `Undecodable` if
+ *   this code's Schemas can't read the result. As with `execute`, a skip is the defect `WorkflowSkipped`.
+ * - Cost: two reads, and one more at the end. Nothing polls.
+ */
+export const awaitResult = <W extends Workflow.Any>(
+  workflow: W,
+  executionId: string
+): Effect.Effect<
+  W["successSchema"]["Type"],
+  W["errorSchema"]["Type"] | StoreError,
+  WorkflowEngine | W["successSchema"]["DecodingServices"] | W["errorSchema"]["DecodingServices"]
+> =>
+  Effect.flatten(
+    withWorkflow(workflow, ({ executions, tag }) =>
+      retryEachTransaction(Store, tracked(Store, "awaiting", awaitExit(executions, workflow, [tag, executionId])))
+    )
   )
 
 /**

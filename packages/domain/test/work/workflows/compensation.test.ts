@@ -14,6 +14,7 @@ import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as Workflows from "../../../src/work/workflows/inspect.ts"
+import { withOptions } from "../../../src/work/workflows/options.ts"
 import {
   executions,
   promiseOf,
@@ -22,7 +23,8 @@ import {
   signal,
   sleep,
   step,
-  transactional
+  transactional,
+  workflowNamed
 } from "../../support/workflows/support.ts"
 import { executeChild, failingStep, inOrder, inParallel, law, wait3s, type WorkflowCode } from "./laws.ts"
 
@@ -254,6 +256,9 @@ describe("steps in flight finish before compensation begins", () => {
 })
 
 describe("child workflows, steps and queue items", () => {
+  const startUntilSuccess = (workflow: ReturnType<typeof workflowNamed>) =>
+    withOptions(workflow, { onParentSuccess: "stop" }).execute({ key: "a" }, { discard: true })
+
   for (const how of ["interrupt", "failure", "lost race", "success", "force"] as const)
     law(`a child starts no further step after the ${how} of its parent`, function* ({ does, log, undone }) {
       const child = yield* scenario(() => inOrder(undone(does("pack"), "unpack"), signal("truck"), does("ship")), {
@@ -264,7 +269,7 @@ describe("child workflows, steps and queue items", () => {
         how === "failure"
           ? inParallel(limited, inOrder(sleep("nap", 2_000), failingStep))
           : how === "success"
-            ? inOrder(child.workflow.execute({ key: "a" }, { discard: true }), sleep("nap", 2_000))
+            ? inOrder(startUntilSuccess(child.workflow), sleep("nap", 2_000))
             : inOrder(limited, signal("never"))
       const app = yield* scenario(() => inOrder(undone(does("charge"), "refund"), rest))
       yield* Effect.all([app.work, child.work, app.start, wait3s])
@@ -320,7 +325,7 @@ describe("child workflows, steps and queue items", () => {
 
   law("a parent compensates its child only after the grandchild's step ends", function* ({ log, slow, undone }) {
     const grandchild = yield* scenario(() => inOrder(slow("pack"), signal("never")), { workflow: "Grandchild" })
-    const starts = grandchild.workflow.execute({ key: "a" }, { discard: true })
+    const starts = startUntilSuccess(grandchild.workflow)
     const child = yield* scenario(() => inOrder(starts, sleep("nap", 500)), { workflow: "Child" })
     const app = yield* scenario(() => inOrder(undone(executeChild(child), "cancel"), failingStep))
     yield* Effect.all([app.work, child.work, grandchild.work, Effect.flip(app.result)])

@@ -17,7 +17,7 @@ import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import { Store } from "../../../src/stm/store/Store.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
-import { Transact, type Transactor } from "../../../src/work/workflows/WeftWorkflow.ts"
+import { Transact, type Transactor, withOptions } from "../../../src/work/workflows/WeftWorkflow.ts"
 import { withoutSyncMethods } from "../../support/CollectionSuite.ts"
 import {
   asTimePasses,
@@ -173,8 +173,9 @@ describe("a failed execution", () => {
       executions.journal.get(["Law", app.id, "start", ""]),
       Option.map(({ value }) => value)
     )
+    const workflow = withOptions(app.workflow, { onOtherPayload: "ignore" })
     const startWith = (key: string) =>
-      app.engine.execute(app.workflow, { executionId: app.id, payload: { key }, discard: true })
+      app.engine.execute(workflow, { executionId: app.id, payload: { key }, discard: true })
     yield* Effect.all([startWith("first"), executions.queue("Law").remove(app.id), startWith("second")])
     assert.deepStrictEqual([yield* payload, (yield* app.job)?.state], [Option.some({ key: "first" }), "waiting"])
   })

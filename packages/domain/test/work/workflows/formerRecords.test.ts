@@ -48,6 +48,9 @@ it("reads its payload, the result and the error of a step, and a signal", () =>
     const { Approved, layer, Order } = releaseWith(Schema.UndefinedOr(Labels), () => ({ from: "a second run" }))
     const token = DurableDeferred.tokenFromExecutionId(Approved, ids)
     const approve = DurableDeferred.succeed(Approved, { token, value: undefined })
-    const result = yield* Effect.provide(Effect.andThen(approve, Order.execute({ labels: undefined })), layer)
+    const result = yield* Effect.provide(
+      Effect.andThen(approve, WeftWorkflow.awaitResult(Order, ids.executionId)),
+      layer
+    )
     expect(result).toEqual(["payload", "result", "error", "signal"].map((from) => ({ from })))
   }).pipe(Effect.provide(Store.layerMemory), Effect.runPromise))

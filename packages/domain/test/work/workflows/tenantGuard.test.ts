@@ -35,6 +35,7 @@ const calls: Record<string, WorkflowCode> = {
   resume: Invoice.resume("id"),
   signal: DurableDeferred.succeed(Paid, { token, value: undefined }),
   toLayer: Effect.scoped(Layer.build(Layer.fresh(worker))),
+  awaitResult: WeftWorkflow.awaitResult(Invoice, "id"),
   get: WeftWorkflow.get(Invoice, "id"),
   list: Stream.runCollect(WeftWorkflow.list(Invoice, { state: "ended" })),
   "WeftWorkflow.resume": WeftWorkflow.resume(Invoice, "id"),
@@ -94,7 +95,10 @@ for (const [kind, make] of Object.entries(owners)) {
     it(`${kind} use ${isShared ? "an engine that is shared on purpose" : "one Layer for their own engines"}`, () => {
       const { get, layer } = make(isShared ? undefined : workflows())
       return run([layer, outside({ shared: isShared })], function* () {
-        const both = yield* Effect.forEach(["Ada", "Bob"], (name, i) => Effect.provide(invoice(name), get(i)))
+        const FirstWins = WeftWorkflow.withOptions(Invoice, { onOtherPayload: "ignore" })
+        const both = yield* Effect.forEach(["Ada", "Bob"], (customer, i) =>
+          Effect.provide(FirstWins.execute({ customer }), get(i))
+        )
         assert.deepStrictEqual(both, ["Ada", isShared ? "Ada" : "Bob"])
       })
     })

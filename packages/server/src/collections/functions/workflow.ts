@@ -30,7 +30,9 @@ export class NoWorkflowResult extends Schema.TaggedError<NoWorkflowResult>()("No
   /** The id of the execution. */
   id: Schema.String,
   /** Why there is no result. An execution that is `gone` may have succeeded. */
-  state: Schema.Literals(["interrupted", "defect", "gone"])
+  state: Schema.Literals(["interrupted", "defect", "gone"]),
+  /** Set if the execution is `interrupted` because its open key was full, and `onFull` says `skip`. It has not run. */
+  isSkipped: Schema.optionalKey(Schema.Boolean)
 }) {}
 
 /** `DurableDeferred`s, by the names under which clients send them. */
@@ -53,7 +55,8 @@ export interface RemoteWorkflow<in P, out A, out E, in out S> {
   /**
    * Starts an execution, unless its idempotency key has one already, and returns its id.
    *
-   * - Errors: `Denied` without the permission `NAME.start`.
+   * - Errors: `Denied` without the permission `NAME.start`. `InvalidInput` with the code `IdempotencyKeyReused` if that
+   *   execution has another payload, unless the server's workflow has `onOtherPayload: "ignore"`.
    * - Cost: 1 round trip, and one commit.
    */
   readonly start: (payload: P) => Effect.Effect<string, StoreError, Remote>
@@ -96,6 +99,7 @@ type Served<A, E = NoWorkflowResult> = Effect.Effect<A, E | StoreError, any>
 
 /** What a server runs for each call, inside its transaction. */
 export interface LocalWorkflow {
+  readonly hasAllows: boolean
   readonly start: (payload: unknown) => Served<string, never>
   readonly signal: (id: string, name: string, value: unknown) => Served<void>
   /** The workflow's error is a value here. A client would take a `StoreError` for that of its call, and retry. */
@@ -179,7 +183,7 @@ export const workflowMember = (
   // A signal is like an optional argument: only its own calls fail if one side lacks it.
   const payload = { payload: payloadSchema, signals: Schema.Struct(Record.map(values, (it) => Schema.optionalKey(it))) }
   const signature = signatureOf("workflow", { payload, success, error })
-  return { name, need: "function", store, table, signature, client: workflowHandle }
+  return { name, need: "function", store, table, signature, client: workflowHandle, lacksAllows: !local?.hasAllows }
 }
 
 export interface WorkflowKind extends KindTypes {

@@ -21,7 +21,9 @@ import { count, expectNoViolations, kindsOf, playHistory, timeout } from "./play
 import { outcomeOf } from "./User.ts"
 import type { World } from "./World.ts"
 
-const api = { order: ServerWorkflow.make(Order, { signals }) }
+/** Each start has a payload of its own, which tells who has won. */
+const FirstWins = WeftWorkflow.withOptions(Order, { onOtherPayload: "ignore" })
+const api = { order: ServerWorkflow.make(FirstWins, { signals }) }
 const { order } = Collections.remote(api)
 const engine = Layer.merge(WeftWorkflow.layer({ grace: 0 }), layerInstantCrypto)
 
@@ -194,7 +196,7 @@ class History {
       const token = DurableDeferred.tokenFromExecutionId(Decided, { workflow: Order, executionId })
       yield* DurableDeferred.succeed(Decided, { token, value: "last" })
       // `execute` would interrupt this fiber with the execution.
-      const end = yield* Fiber.await(yield* Effect.forkChild(Order.execute({ key, cents: 0n })))
+      const end = yield* Fiber.await(yield* Effect.forkChild(WeftWorkflow.awaitResult(Order, executionId)))
       while (calls.some(({ ended }) => ended === Infinity)) yield* Effect.sleep(100)
       const counts = yield* Effect.forEach(["reserve", "release"], (step) => steps.get([key, step]))
       for (const violation of violationsOf(calls, end, counts)) this.world.violate(`${key}: ${violation}`)

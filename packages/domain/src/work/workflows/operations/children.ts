@@ -14,6 +14,7 @@ import * as Activity from "effect/workflow/Activity"
 import * as DurableDeferred from "effect/workflow/DurableDeferred"
 import { isInTransaction } from "../../../stm/run/runTransaction.ts"
 import * as Tx from "../../../stm/Tx.ts"
+import { WorkflowSkipped } from "../results.ts"
 import type { Work } from "../run/Wait.ts"
 import { asEngine, CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { childSignal, labelOf, prefixes, type Ref } from "../stored/entries.ts"
@@ -26,16 +27,23 @@ import type { InvalidScheduling } from "../stored/scheduling.ts"
 import { describe, listOf } from "../stored/timeline.ts"
 import { refuseCompensation } from "./insideTransaction.ts"
 
-/** The part of a commit that starts a child which this execution owns, and records that in the journal. */
+/**
+ * The part of a commit that starts a child which this execution owns, and records that in the journal. `outlives` is as
+ * in `Owned`.
+ */
 const startOwned = Effect.fnUntraced(function* (
   { journal, ref, shared, storage }: WorkflowRun,
   child: Ref,
-  payload: Payload
+  payload: Payload,
+  outlives: boolean | undefined
 ) {
   const [name, at] = [childSignal(child), yield* now]
-  const started = shared.executions.startChild(child, payload, ref, journal.get("owned", name)?.value)
+  const started = shared.executions.startChild(child, payload, ref, journal.get("owned", name)?.value, !outlives)
   const [value] = yield* Effect.all([started, storage.prefetch("owned", name)], together)
-  yield* storage.record("owned", name, { at, value: { state: "running", child } })
+  yield* storage.record("owned", name, {
+    at,
+    value: { state: "running", child, ...(outlives !== undefined && { outlives }) }
+  })
   if (value !== undefined) yield* storage.record("signal", name, { at, value })
 })
 
@@ -85,11 +93,14 @@ export const startChild = Effect.fnUntraced(function* (
   run: WorkflowRun,
   child: Ref,
   payload: Payload,
-  isDetached: boolean
+  isDetached: boolean,
+  mayOutlive: boolean
 ) {
   const [kind, name] = [isDetached ? "detached" : "owned", childSignal(child)] as const
   yield* run.patches.admit(labelOf("signal", name))
-  const start = (isDetached ? startDetached : startOwned)(run, child, payload)
+  const start = isDetached
+    ? startDetached(run, child, payload)
+    : startOwned(run, child, payload, mayOutlive || undefined)
   if (isInTransaction(yield* Effect.context())) {
     yield* refuseCompensation(run)
     const state = run.owned.stateOf(name)
@@ -114,10 +125,13 @@ export const awaitChild = Effect.fnUntraced(function* (
   run: WorkflowRun,
   schemas: Schemas,
   child: Ref,
-  payload: Payload
+  payload: Payload,
+  mayOutlive: boolean
 ) {
-  const work = workOf(run, child, startOwned(run, child, payload))
+  const work = workOf(run, child, startOwned(run, child, payload, mayOutlive ? false : undefined))
   const exit = yield* run.outcome({ kind: "signal", name: childSignal(child), work }, schemas)
+  const fullKey = run.journal.get("signal", childSignal(child))?.value.fullKey
+  if (fullKey !== undefined) return yield* Effect.die(new WorkflowSkipped(child, fullKey))
   // As in Effect's engines, the interrupt of a child is a defect of its parent.
   const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
   return yield* isInterrupted ? Effect.die(`${child[0]}.execute: execution "${child[1]}" was interrupted`) : exit

@@ -62,6 +62,10 @@ export class OwnedWork {
     this.holders.set(name, (this.holders.get(name) ?? 0) + 1)
     coroutine.children.push(name)
     coroutine.replayRaces()
+    // A wait for the child may have started it first.
+    const entry = this.run.journal.get("owned", name)
+    if (entry?.value.outlives === false)
+      this.run.journal.put("owned", name, { ...entry, value: { ...entry.value, outlives: true } }, "beforeWork")
   }
 
   /**
@@ -96,8 +100,15 @@ export class OwnedWork {
     if (reason === "failed") this.releasedByFailure.add(name)
   }
 
-  releaseAll(): void {
-    for (const name of this.namesIn("running")) this.set(name, "released")
+  releaseAll(names: ReadonlyArray<string> = this.namesIn("running")): void {
+    for (const name of names) this.set(name, "released")
+  }
+
+  /** Returns the running work that the end of the execution stops. */
+  stoppedByEnd(hasSucceeded: boolean): Array<string> {
+    return this.namesIn("running").filter(
+      (name) => !(hasSucceeded && this.run.journal.get("owned", name)!.value.outlives)
+    )
   }
 
   /**

@@ -215,16 +215,17 @@ const finalize = Effect.fnUntraced(function* (
 const untilStopped = (run: WorkflowRun) => drive(run, () => run.owned.namesIn("released", "stopping").length === 0)
 
 /**
- * Stops the children and items that the execution still owns at its end. If the execution is itself a child, it waits
+ * Stops the children and items that must not outlive the execution. If the execution is itself a child, it waits
  * until they have stopped, because its parent may begin to compensate it as soon as it has ended.
  */
-const stopRemainingWork = Effect.fnUntraced(function* (run: WorkflowRun) {
-  const left = run.owned.namesIn("running").map((name) => labelOf("signal", name))
-  if (left.length > 0)
+const stopRemainingWork = Effect.fnUntraced(function* (run: WorkflowRun, finalExit: AnyExit) {
+  const names = run.owned.stoppedByEnd(Exit.isSuccess(finalExit))
+  const left = listOf(names.map((name) => labelOf("signal", name)))
+  if (left !== "")
     yield* run.warnOnce(
-      `has ended, and so interrupts ${listOf(left)}. Wait for a child, or start it with { discard: true, detached: true }`
+      `has ended, and so interrupts ${left}. To keep a child, wait for it, or start it with { discard: true, detached: true }`
     )
-  run.owned.releaseAll()
+  run.owned.releaseAll(names)
   return !run.journal.has("parents") || (yield* untilStopped(run)) ? undefined : pauseOf(run, false)
 })
 
@@ -318,6 +319,6 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   finalizers.push(...takeFinalizers(instance.scope, finalExit))
   return (
     (yield* finalize(run, finalizers, finalExit, context)) ??
-    (yield* stopRemainingWork(run)) ?? { _tag: "Ended", exit: finalExit }
+    (yield* stopRemainingWork(run, finalExit)) ?? { _tag: "Ended", exit: finalExit }
   )
 }, Effect.scoped)

@@ -1,10 +1,15 @@
-/** The payload with which a parent starts a child, and its comparison with the payload in that child's journal. */
+/** The payload with which an execution is started, and its comparison with the payload in that execution's journal. */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
-import { isSameValue, isStruct } from "../../../backend/content.ts"
+import { isSameValue, isStruct, looksSame } from "../../../backend/content.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
 import * as Secrets from "../../../core/values/Secrets.ts"
 import { depthTestOf, tooDeep } from "../../../data/schema/codec/valueLimits.ts"
+import { waitPast, wallMillis } from "../../../data/schema/migrations/laterMillisecond.ts"
+import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
+import type { Entry } from "./entries.ts"
 import { jsonCodec } from "./outcomes.ts"
 import type { Choice } from "./scheduling.ts"
 
@@ -16,6 +21,8 @@ export interface Payload {
   readonly scheduling: Choice
   /** Says in words how a stored payload differs from this one. Returns `undefined` if it does not. */
   readonly differenceFrom: (stored: Schema.Json) => Effect.Effect<string | undefined>
+  /** Only for a caller from outside. Fails if this entry `start` has another payload. */
+  readonly refuseOther?: ((start: Entry) => Effect.Effect<void, StoreError, Store>) | undefined
 }
 
 /** Returns the fields of a payload under the current Schema, both decoded and encoded. */
@@ -64,25 +71,71 @@ const changedFields = (old: PayloadPart, next: PayloadPart): Array<string> =>
     (name) => !isSame(fieldOf(old, name), fieldOf(next, name))
   )
 
+type Path = ReadonlyArray<string | number>
+
 /**
- * Returns the paths of the changed fields, also inside structs and arrays, with `*` for each index. With only the outer
- * name, an operator who expects a changed timestamp in a struct would overlook a changed amount.
+ * Returns the paths of the changed fields, also inside structs and arrays. With only the outer name, an operator who
+ * expects a changed timestamp in a struct would overlook a changed amount.
  */
-const changedPaths = (old: PayloadPart, next: PayloadPart): Array<string> =>
+const changedPaths = (old: PayloadPart, next: PayloadPart): Array<Path> =>
   changedFields(old, next).flatMap((field) => {
     const both = [fieldOf(old, field), fieldOf(next, field)] as const
-    const name = Array.isArray(old.decoded) ? "*" : field
-    return haveSameKind(...both) ? changedPaths(...both).map((inner) => `${name}.${inner}`) : name
+    const name = Array.isArray(old.decoded) ? Number(field) : field
+    return haveSameKind(...both) ? changedPaths(...both).map((inner) => [name, ...inner]) : [[name]]
   })
+
+/** Has `*` for each index. */
+const inWords = (paths: ReadonlyArray<Path>): string | undefined => {
+  const all = new Set(
+    paths.map((path) => JSON.stringify(path.map((it) => (typeof it === "number" ? "*" : it)).join(".")))
+  )
+  return all.size === 0 ? undefined : `${[...all].join(", ")} ${all.size === 1 ? "differs" : "differ"}`
+}
 
 const difference = Effect.fnUntraced(
   function* (schema: Schema.Constraint, stored: Schema.Json, json: Schema.Json) {
     if (isSameValue(stored, json, "asStored")) return undefined
-    const changed = changedPaths(yield* read(schema, stored), yield* read(schema, json))
-    const paths = [...new Set(changed)].map((it) => JSON.stringify(it))
-    return paths.length === 0 ? undefined : `${paths.join(", ")} ${paths.length === 1 ? "differs" : "differ"}`
+    return inWords(changedPaths(yield* read(schema, stored), yield* read(schema, json)))
   },
   Effect.orElseSucceed(() => "this code can't read the old one")
+)
+
+const partAt = (value: unknown, path: Path): unknown => path.reduce((part, name) => Object(part)[name], value)
+
+const without = (value: any, [name, ...rest]: Path): unknown => {
+  if (Array.isArray(value)) return value.map((item, i) => (i === name ? without(item, rest) : item))
+  const { [name!]: inner, ...others } = Object(value)
+  return rest.length === 0 ? others : { ...others, [name!]: without(inner, rest) }
+}
+
+/**
+ * Whether a constructor default can explain a changed field: it differs at each call, as the time does, or a deploy has
+ * added it, so that the old payload lacks the field.
+ */
+const isByDefault = (schema: Schema.Top, old: unknown, next: unknown, path: Path): boolean => {
+  const make = () => partAt(Option.getOrUndefined(schema.makeOption(without(next, path))), path)
+  const first = make()
+  if (first === undefined || typeof path.at(-1) === "number") return false
+  if (partAt(old, path) === undefined && looksSame(first, partAt(next, path), "asStored")) return true
+  waitPast(wallMillis())
+  return !looksSame(first, make(), "asStored")
+}
+
+/**
+ * Says in which fields the caller has certainly given another value than a stored payload has. It names only the outer
+ * fields, because the keys of a record are data. Returns `undefined` if there are none, or this code can't tell.
+ */
+export const knownDifference = Effect.fnUntraced(
+  function* (schema: Schema.Top, stored: Schema.Json, value: unknown, json: Schema.Json) {
+    const [old, next] = [yield* read(schema, stored), yield* read(schema, json)]
+    // A field that differs from itself can't be compared, such as a salted hash.
+    const again = yield* read(schema, yield* jsonCodec(schema).encode(value))
+    const unknown = new Set(changedPaths(next, again).map((path) => JSON.stringify(path)))
+    const isKnown = (path: Path) => !unknown.has(JSON.stringify(path)) && !isByDefault(schema, old.decoded, value, path)
+    const fields = Map.groupBy(changedPaths(old, next), ([name]) => name!)
+    return inWords([...fields].flatMap(([name, paths]) => (paths.some(isKnown) ? [[name]] : [])))
+  },
+  Effect.orElseSucceed(() => undefined)
 )
 
 /** Dies if the payload does not match its Schema. If it is too deep, the defect is a `StoreError`, as if it is too large. */

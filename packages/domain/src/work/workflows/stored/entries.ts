@@ -17,10 +17,11 @@ export const isSameRef = (a: Ref | undefined, b: Ref): boolean => a?.[0] === b[0
 
 /**
  * An `Exit` as JSON: a value, or the reasons of a failure. A reason without fields is an interruption. `members` is set
- * if the Schema has a union without tags (`unionMembers.ts`).
+ * if the Schema has a union without tags (`unionMembers.ts`). A skipped execution is interrupted, and has a `fullKey`.
  */
 export type Outcome = ({ readonly value: Schema.Json } | { readonly cause: ReadonlyArray<StoredReason> }) & {
   readonly members?: ReadonlyArray<string>
+  readonly fullKey?: string
 }
 
 export type StoredReason = {
@@ -74,6 +75,8 @@ export type Halt = Repair & {
  * `released`: no coroutine needs the work any more. `stopping`: the work has been told to stop, and its outcome will
  * still come. `stopped`: no outcome will come.
  *
+ * `outlives`: whether the child continues after this execution's success. It is `false` while the child has only been
+ * awaited. Without the field, the child always stops.
  * `isUndone`: a compensation has undone the work as a whole, even if the work had not succeeded.
  * `isRemoved`: somebody has removed the child, so that it may start anew (`remove.ts`).
  * `keepsPayload`: if the payload of its next start has this difference, an operator has chosen to keep the stored
@@ -81,6 +84,7 @@ export type Halt = Repair & {
  */
 export type Owned = {
   readonly state: "running" | "released" | "stopping" | "stopped"
+  readonly outlives?: boolean
   readonly isUndone?: true
   readonly isRemoved?: true
   readonly keepsPayload?: string
@@ -317,6 +321,12 @@ export const choiceOf = (label: string): string => {
 
 /** The name of the signal that has the outcome of a child. */
 export const childSignal = ([workflow, id]: Ref): string => `${prefixes.child}${workflow}/${id}`
+
+/** Takes the label of a wait, and returns the child that it waits for, if any. An id has no slash. */
+export const childOf = (label: string): Ref | undefined => {
+  const [prefix, slash] = [labelOf("signal", prefixes.child), label.lastIndexOf("/")]
+  return label.startsWith(prefix) ? [label.slice(prefix.length, slash), label.slice(slash + 1)] : undefined
+}
 
 /** Whether a step or a signal only reads the time, or waits for it. So there is nothing to compensate. */
 export const isTimer = (name: string): boolean => name.startsWith(prefixes.clock) || name.startsWith(prefixes.retry)

@@ -15,11 +15,11 @@ import type * as DMap from "../../../data/collections/map/DMap.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
-import { type Entry, isWithheld, type Key, type Ref, waitForKey, withPayload } from "./entries.ts"
+import { type Entry, isWithheld, type Key, type Outcome, type Ref, waitForKey, withPayload } from "./entries.ts"
 import type { Line, Placed, PlaceKey, Places } from "./Places.ts"
 import { InvalidScheduling, jobOptionsOf } from "./scheduling.ts"
 
-/** The execution whose code starts another one. `isAwaited` is `false` only for a detached start. */
+/** The execution whose code starts another one. `isAwaited` is `false` if that may outlive it. */
 export interface Starter {
   readonly ref: Ref
   readonly isAwaited: boolean
@@ -37,11 +37,13 @@ interface Executions {
   ): Pick<DJobs.DJobs<{ readonly waitsFor?: ReadonlyArray<string> }, unknown, Store>, "add" | "change">
   find(ref: Ref): Call
   entry(ref: Ref, kind: "start"): Call<Entry | undefined>
+  parents(ref: Ref): Call
   lineage(ref: Ref): Call<ReadonlyArray<Ref>>
   isInterrupted(ref: Ref): Call<boolean>
   setStart(ref: Ref, start: Entry): Call
   resume(ref: Ref, interrupt: "safe"): Call<boolean>
-  endAsInterrupted(ref: Ref, start: Entry): Call<void>
+  wake(ref: Ref): Call
+  endAsInterrupted(ref: Ref, start: Entry, details?: Pick<Outcome, "fullKey">): Call<void>
 }
 
 /** How many places one transaction interrupts or repairs. */
@@ -60,20 +62,23 @@ const placeOf = Effect.fnUntraced(function* ({ places }: Executions, ref: Ref, s
 })
 
 // Unlike `retry`, `change` also reaches a job that follows the run of an earlier execution with the same id.
-const admit = (executions: Executions, line: Line): Call =>
-  Effect.flatMap(executions.places.admit(line), (ids) =>
-    Effect.forEach(ids, (id) => executions.queue(line[0]).change(id, { delay: 0 }), {
-      concurrency: "unbounded",
-      discard: true
-    })
+const admit = (executions: Executions, line: Line): Call<ReadonlyArray<string>> =>
+  Effect.tap(executions.places.admit(line), (ids) =>
+    Effect.forEach(ids, (id) => executions.queue(line[0]).change(id, { delay: 0 }), { concurrency: "unbounded" })
   )
 
-const free = (executions: Executions, key: PlaceKey): Call =>
+const free = (executions: Executions, key: PlaceKey): Call<ReadonlyArray<string>> =>
   Effect.andThen(executions.places.map.removeMany([key]), admit(executions, [key[0], key[1]]))
 
 /** Frees the place of an execution that has ended, and admits the next ones. */
-export const leave = (executions: Executions, ref: Ref, start: Entry | undefined): Call =>
-  Tx.transact(Effect.flatMap(placeOf(executions, ref, start), (it) => (it ? free(executions, it[0]) : Effect.void)))
+export const leave = Effect.fnUntraced(function* (executions: Executions, ref: Ref, start: Entry | undefined) {
+  const own = yield* placeOf(executions, ref, start)
+  if (own === undefined || (yield* free(executions, own[0])).length > 0 || own[1].isWaiting) return
+  // A waiting execution with a lower limit now waits for fewer, who may all wait for it. A suspension finds that out.
+  const line: Line = [ref[0], own[0][1]]
+  const [first] = yield* executions.places.front(line)
+  if (first && (yield* executions.places.last(line))[0]![1].isWaiting) yield* executions.wake([ref[0], first[1].id])
+}, Tx.transact)
 
 /** Frees those of the places whose executions have ended or are gone. Returns whether there were any. */
 const freeStale = Effect.fnUntraced(function* (executions: Executions, placed: ReadonlyArray<Placed>) {
@@ -90,22 +95,20 @@ const freeStale = Effect.fnUntraced(function* (executions: Executions, placed: R
   return stale.length > 0
 })
 
-/** Whether the starter or one of its ancestors has a place in this line. Fails if it would wait behind that place. */
-const isSuccessor = Effect.fnUntraced(function* (executions: Executions, [workflow, key]: Line, starter: Starter) {
+/**
+ * Whether the starter or one of its ancestors has a place in this line. Fails if a child with the limit `max` could
+ * never run beside that place. `deadlocks.ts` finds the other cycles.
+ */
+const isSuccessor = Effect.fnUntraced(function* (executions: Executions, line: Line, max: number, starter: Starter) {
+  const [workflow, key] = line
   for (const ref of yield* executions.lineage(starter.ref)) {
     const own = ref[0] === workflow ? yield* placeOf(executions, ref, yield* executions.entry(ref, "start")) : undefined
     if (own?.[0][1] !== key) continue
-    if (!starter.isAwaited) return true
-    const message = `A child of ${JSON.stringify(workflow)} was not started, because its key ${JSON.stringify(key)} is full, and it would wait for execution ${ref[1]}, which waits for it. In withScheduling, give the child another open key, or none. Or start it with { discard: true, detached: true }`
+    if (!starter.isAwaited || Math.min(max, own[1].max) > 1) return true
+    const message = `A child of ${JSON.stringify(workflow)} was not started, because its key ${JSON.stringify(key)} is full, and it would wait for execution ${ref[1]}, which waits for it. In withScheduling, give the child another open key, or none. Or start it with { discard: true }, and let it outlive its parent`
     return yield* new InvalidScheduling({ message, cause: undefined })
   }
   return false
-})
-
-/** Refuses to await an execution that waits behind the place of the starter. */
-export const checkAwaited = Effect.fnUntraced(function* (executions: Executions, ref: Ref, start: Entry, by: Starter) {
-  const own = yield* placeOf(executions, ref, start)
-  if (own?.[1].isWaiting) yield* isSuccessor(executions, [ref[0], own[0][1]], by)
 })
 
 const addJob = (executions: Executions, [workflow, id]: Ref, start: Entry) => {
@@ -145,10 +148,10 @@ export const enter = Effect.fnUntraced(function* (
   while (found.isFull && (yield* freeStale(executions, found.admitted)))
     found = yield* executions.places.look(line, max)
   const { isFull, position } = found
-  const onFull = !isFull ? undefined : starter && (yield* isSuccessor(executions, line, starter)) ? "wait" : chosen
+  const onFull = !isFull ? undefined : starter && (yield* isSuccessor(executions, line, max, starter)) ? "wait" : chosen
   if (onFull === "skip") {
     yield* executions.setStart(ref, given)
-    return yield* executions.endAsInterrupted(ref, given)
+    return yield* executions.endAsInterrupted(ref, given, { fullKey: key })
   }
   const start = { ...given, position, ...(isFull && { value: null, withheld: given.value }) }
   yield* executions.setStart(ref, start)
@@ -196,7 +199,7 @@ export const interruptLine = Effect.fnUntraced(function* (
       ref: [line[0], id] as const
     }))
     const prefetch = ({ ref }: (typeof refs)[number]) =>
-      Effect.all([executions.find(ref), executions.entry(ref, "start"), executions.lineage(ref)], { concurrency: 3 })
+      Effect.all([executions.find(ref), executions.entry(ref, "start"), executions.parents(ref)], { concurrency: 3 })
     yield* Effect.forEach(refs, prefetch, { concurrency: "unbounded" })
     const found = yield* Effect.filter(refs, ({ ref }) =>
       Effect.flatMap(spares(ref), (isSpared) => (isSpared ? Effect.succeed(false) : executions.resume(ref, "safe")))

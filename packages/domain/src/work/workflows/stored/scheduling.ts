@@ -34,7 +34,7 @@ interface OpenLimit {
   /**
    * What a new execution does if the key has `max` open ones. Default: `wait`.
    * - `wait`: it is suspended until its turn comes, in the order of the starts.
-   * - `skip`: it ends as interrupted, without running.
+   * - `skip`: it ends as interrupted, without running. Whoever awaits it gets the defect `WorkflowSkipped`.
    * - `interrupt`: it interrupts the oldest, and waits until that has ended. A newer start replaces it meanwhile.
    */
   readonly onFull?: typeof OnFull.Type | undefined
@@ -78,7 +78,7 @@ const SchedulingOf = Context.Reference<(payload: any) => Scheduling>("@weft/doma
  *
  * - Errors: if the function throws or returns an invalid value, nothing is started, and `execute` dies. A parent stops
  *   as failed instead, and waits to be resumed. So does a parent whose child would wait for the parent's own `open`
- *   key.
+ *   key. In a longer cycle, one parent gets the defect `WorkflowDeadlock` from its child.
  * - Cost: a few reads for each run in a group. Such an execution suspends at every sleep and child, and replays its
  *   journal afterwards. With more than 16 children of other workflows, it first waits for up to 5 seconds. With `open`,
  *   a start and an end each read up to `max` small entries, and conflict with the others of their key. The first

@@ -64,6 +64,11 @@ export const resultOf = (json: Schema.Json): Pick<Event, "value"> & { outcome: O
   // The cast is right, because the entries of steps, signals and results have an outcome.
   const outcome = json as Outcome
   if ("value" in outcome) return { outcome: "success", value: outcome.value ?? undefined }
+  if (outcome.fullKey !== undefined)
+    return {
+      outcome: "interrupted",
+      value: `Skipped, because its open key ${JSON.stringify(outcome.fullKey)} was full`
+    }
   const errors = outcome.cause.flatMap(({ frames: _, ...reason }) => Object.values(reason))
   if (errors.length === 0) return { outcome: "interrupted" }
   const isDefect = outcome.cause.some((reason) => "defect" in reason)

@@ -148,6 +148,8 @@ export const failsAlways = ({ flaw }: Node): boolean =>
   flaw !== undefined && (flaw.until ?? flaw.attempts) === undefined
 /** A program with such a node is illegal, and Weft may refuse it. */
 export const isMistake = (node: Node): boolean => is(node, "lock", "loop", "timer", "timeout")
+/** Every third discarded child has `onParentSuccess: "stop"`. The id decides, so that known seeds keep their programs. */
+export const outlivesSuccess = (node: Node): boolean => is(node, "discarded") && node.id % 3 !== 0
 export const isChild = (node: Node): boolean => is(node, "child", "discarded", "detached")
 export const isRace = (node: Node): boolean => is(node, "durableRace", "race", "raceFirst", "limit", "timeout")
 

@@ -18,6 +18,7 @@ import {
   isWork,
   type Kind,
   nameOf,
+  outlivesSuccess,
   ownNodes
 } from "./Program.ts"
 import { timerLaws } from "./timers.ts"
@@ -236,8 +237,10 @@ const owners: Record<string, Law> = {
   *"nothing outlives its execution"(life, noticeMillis) {
     const end = life.first("ended")
     if (life.outcome === "success") {
-      // A success stops its children and items, but does not wait for them.
-      const children = each(life, "child", "discarded").flatMap(({ node }) => life.childrenAt(node))
+      // A success stops its items, and the children that don't outlive it, but does not wait for them.
+      const children = each(life, "child", "discarded")
+        .filter(({ node }) => !outlivesSuccess(node))
+        .flatMap(({ node }) => life.childrenAt(node))
       return yield* [life, ...children].flatMap((it) => workAfter(it, end + noticeMillis))
     }
     for (const { events, start } of [life, ...life.owned])
@@ -259,6 +262,15 @@ const owners: Record<string, Law> = {
   },
   "an interrupted execution starts nothing": (life, noticeMillis) =>
     workAfter(life, life.first("interrupted") + noticeMillis),
+  *"a discarded child outlives a success, unless its branch was interrupted"(life) {
+    const { program } = life.start
+    const isInBranch = (child: Visit["node"]) =>
+      ownNodes(program).some((node) => node !== child && !is(node, "sequence") && ownNodes(node).includes(child))
+    if (life.outcome !== "success" || life.sofar.length > 1 || life.has("interrupting")) return
+    for (const visit of each(life, "discarded").filter(({ node }) => outlivesSuccess(node) && !isInBranch(node)))
+      for (const child of life.childrenAt(visit.node).slice(-1))
+        if (child.all("ended")[0]?.value === "interrupted" && !child.has("interrupting")) yield named(visit)
+  },
   *"a detached child goes on"(life) {
     for (const visit of each(life, "detached"))
       for (const child of life.childrenAt(visit.node))

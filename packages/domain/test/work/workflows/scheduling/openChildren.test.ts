@@ -48,26 +48,26 @@ law("a child that was stopped while it waited keeps its payload and its signals"
   assert.deepStrictEqual([log, yield* parent.state], [["a 0", "a 1"], "ended"])
 })
 
-law("the parent of a skipped child does not hang", function* ({ log }) {
+law("the parent of a skipped child can catch that", function* ({ log }) {
   const shop = yield* openLines(usual(log), { onFull: "skip" }, { workflow: "Child" })
-  const parent = yield* scenario(() => Effect.catchDefect(shop.workflow.execute({ key: "a 1" }), Effect.succeed))
+  const parent = yield* scenario(() =>
+    Effect.catchDefect(shop.workflow.execute({ key: "a 1" }), (it) => Effect.succeed(String(it)))
+  )
   yield* inOrder(shop.start("a 0"), parent.work)
-  assert.include(yield* parent.result, "was interrupted")
+  assert.match(yield* parent.result, /^WorkflowSkipped: .* its open key "a" was full/)
 })
 
-for (const how of ["directly", "through another workflow", "after another caller has started it"])
+for (const how of ["directly", "through another workflow"])
   law(`a parent is refused if it awaits a child behind its own place ${how}`, function* ({ does, log }) {
     const child = Effect.suspend((): WorkflowCode => shop.workflow.execute({ key: "a child" }))
     const middle = yield* scenario(() => child, { workflow: "Middle" })
     const first = how.startsWith("through") ? middle.workflow.execute({ key: "a" }) : child
-    const onFull = how.startsWith("after") ? "wait" : "interrupt"
-    const shop: Lines = yield* openLines((key) => (key === "a" ? first : does(key)), { onFull })
-    yield* inOrder(shop.start("a"), how.startsWith("after") ? shop.start("a child") : Effect.void)
-    yield* inOrder(shop.app.work, middle.work, wait3s)
+    const shop: Lines = yield* openLines((key) => (key === "a" ? first : does(key)), { onFull: "interrupt" })
+    yield* inOrder(shop.start("a"), shop.app.work, middle.work, wait3s)
     const refused = how.startsWith("through") ? middle : shop.app
     assert.include((yield* refused.job)!.failure, `its key "a" is full, and it would wait for execution ${shop.app.id}`)
     assert.deepStrictEqual([yield* refused.state, log], ["failed", []])
-    assert.deepStrictEqual(yield* shop.states("a child"), [how.startsWith("after") ? "waits" : undefined])
+    assert.deepStrictEqual(yield* shop.states("a child"), [undefined])
   })
 
 law("a parent may await a child of its own key while there is room, and one of another key", function* ({ does, log }) {
@@ -81,23 +81,24 @@ law("a parent may await a child of its own key while there is room, and one of a
 })
 
 for (const onFull of ["wait", "skip", "interrupt"] as const)
-  law(`a detached successor waits for its starter, with ${onFull}`, function* ({ does, log }) {
-    const next = Effect.suspend((): WorkflowCode =>
-      shop.workflow.execute({ key: "a 1" }, { discard: true, detached: true })
-    )
-    const shop: Lines = yield* openLines(
-      (key) => inOrder(key === "a" ? inOrder(next, sleep("s", 5_000)) : Effect.void, does(key)),
-      { onFull }
-    )
-    yield* inOrder(shop.start("a"), shop.app.work, aMinute)
-    assert.deepStrictEqual(
-      [log, yield* shop.states("a", "a 1")],
-      [
-        ["a", "a 1"],
-        ["success", "success"]
-      ]
-    )
-  })
+  for (const detached of [true, false])
+    law(`a successor waits for its starter, with ${onFull} and detached: ${detached}`, function* ({ does, log }) {
+      const next = Effect.suspend((): WorkflowCode =>
+        shop.workflow.execute({ key: "a 1" }, { discard: true, detached })
+      )
+      const shop: Lines = yield* openLines(
+        (key) => inOrder(key === "a" ? inOrder(next, sleep("s", 5_000)) : Effect.void, does(key)),
+        { onFull }
+      )
+      yield* inOrder(shop.start("a"), shop.app.work, aMinute)
+      assert.deepStrictEqual(
+        [log, yield* shop.states("a", "a 1")],
+        [
+          ["a", "a 1"],
+          ["success", "success"]
+        ]
+      )
+    })
 
 law("a child that starts again frees its own stale place", function* ({ log }) {
   const shop = yield* openLines(usual(log), { max: 2 }, { workflow: "Child" })

@@ -115,12 +115,27 @@ law("an execution is admitted while a removed one with its id still runs", funct
   assert.deepStrictEqual(log, ["old", "a 1", "a"])
 })
 
-law("skip ends a new execution as interrupted, and its key stays known", function* ({ log }) {
+law("skip ends a new execution as interrupted, and whoever awaits it gets a defect that says so", function* ({ log }) {
   const shop = yield* openLines(usual(log), { onFull: "skip" })
-  yield* inOrder(shop.app.work, shop.start("a 0"))
-  assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(shop.app.call(shop.workflow.execute({ key: "a 1" })))))
+  const { app, workflow } = shop
+  const id = yield* workflow.executionId({ key: "a 1" })
+  const expectSkip = (call: WorkflowCode) =>
+    Effect.map(Effect.catchDefect(app.call(call), Effect.succeed), (defect: any) => {
+      assert.strictEqual(defect.name, "WorkflowSkipped")
+      assert.include(defect.message, `${id} of workflow "Law" was skipped, because its open key "a" was full`)
+    })
+  const polled = Effect.flatMap(workflow.poll(id), (it: any) => it.value.exit)
+  const calls = [workflow.execute({ key: "a 1" }), WeftWorkflow.awaitResult(workflow, id), polled]
+  yield* inOrder(app.work, shop.start("a 0"), ...calls.map(expectSkip))
+  assert.strictEqual((yield* inspect.show(found, id))?.result, 'Skipped, because its open key "a" was full')
   yield* inOrder(shop.go("a 0"), wait3s, shop.startAll("a 1", "a 2"), wait3s)
   assert.deepStrictEqual([log, yield* shop.states("a 1")], [["a 0", "a 2"], ["interrupted"]])
+
+  // The results of 2f76a096e, for a skip and for an interrupt.
+  const setResult = (position: number) =>
+    executions.results.set(["Law", id], { at: 0, value: { cause: [{}] }, position })
+  yield* inOrder(setResult(-1), ...calls.map(expectSkip), setResult(0))
+  assert.isTrue(Exit.hasInterrupts(yield* Effect.exit(app.call(calls[0]!))))
 })
 
 law("interrupt stops the oldest, and the newest starts after its compensations", function* ({ log }) {
