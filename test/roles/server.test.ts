@@ -15,6 +15,7 @@ import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { fieldsOf } from "../../packages/server/src/protocol/calls/payloads.ts"
 import { sessionsTag } from "../../packages/server/src/protocol/calls/sessionHeaders.ts"
 import { rawRpcs } from "../../packages/server/src/protocol/rawRpcs.ts"
+import { oldestProtocol } from "../../packages/server/src/protocol/connection/protocols.ts"
 import { tokenOf } from "../../packages/server/test/client/simulation/Cluster.ts"
 import { engineOn } from "../../packages/server/test/support/orders.ts"
 import { forEver, onSite, type Site } from "../../packages/server/test/support/simulatedSite.ts"
@@ -62,7 +63,7 @@ const key = encode([known.map.name, "a"])
 const request = { keys: [key], ranges: [] }
 const commit = { id: undefined, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [] }
 const rawPayloads: Readonly<Record<string, unknown>> = {
-  "Store.open": { protocol: 1 },
+  "Store.open": { protocol: oldestProtocol },
   "Store.read": { request },
   "Store.readInChunks": { request, ticket: "" },
   "Store.commit": { requests: [{ ...commit, writes: [{ _tag: "Delete", key }] }] },

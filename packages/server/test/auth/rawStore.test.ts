@@ -29,6 +29,7 @@ import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
 import * as RemoteStore from "../../src/RemoteStore.ts"
 import * as ServerQuery from "../../src/ServerQuery.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
+import { oldestProtocol } from "../../src/protocol/connection/protocols.ts"
 import { ada as ofAda, authority, bob as ofBob, server as ofServer } from "../support/certificates.ts"
 import { mails } from "../support/flowModule.ts"
 import { run } from "../support/served.ts"
@@ -74,7 +75,7 @@ const everything = { keys: [], ranges: [{ start: "", end: "\xff" }] }
 const id = { client: "s", sequence: 1 }
 const wipe = { _tag: "DeleteRange", start: "", end: "\xff" }
 const payloads: Readonly<Record<string, unknown>> = {
-  "Store.open": { protocol: 1 },
+  "Store.open": { protocol: oldestProtocol },
   "Store.read": { request: everything },
   "Store.readInChunks": { request: everything, ticket: "" },
   "Store.commit": { requests: [{ id, resolvedBelow: 0, base: 0, atMillis: 0, reads: [], ranges: [], writes: [wipe] }] },
