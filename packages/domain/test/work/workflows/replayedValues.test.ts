@@ -154,6 +154,16 @@ describe("each replay gets the same time and numbers", () => {
       check(minutes)
     })
 
+  law("after the start of a child that is started again", function* () {
+    const { check, look } = yield* makeWitness
+    const child = yield* scenario(() => signal("never"), { workflow: "Child" })
+    const start = child.workflow.execute({ key: "a" }, { discard: true })
+    const loser = inOrder(start, look("a"), signal("never"))
+    const app = yield* scenario(() => inOrder(Effect.raceFirst(loser, sleep("limit", 2 * minute)), start, replays))
+    yield* Effect.all([child.work, app.work, app.result])
+    check({ a: 0 })
+  })
+
   law("where the journal has no times", function* () {
     const { check, look } = yield* makeWitness
     const [program, minutes] = programs["in parallel branches"]!
@@ -227,6 +237,15 @@ describe("the time is", () => {
     assert.deepStrictEqual([minutes("beside"), minutes("behind")], [[0], [0, 5]])
   })
 
+  law("new in a compensation that runs again, because its child was started again", function* () {
+    const { look, minutes } = yield* makeWitness
+    const booked = Workflow.withCompensation(takes("book"), () => Effect.orDie(look("a")))
+    const child = yield* scenario(() => inOrder(booked, failingStep), { workflow: "Child" })
+    const app = yield* scenario(() => executeChild(child), { halts: true })
+    yield* Effect.all([child.work, app.work, app.start, passes(5), app.resume, wait3s])
+    assert.deepStrictEqual(minutes("a"), [0, 5])
+  })
+
   law("that of its turn in an execution that has waited for its key", function* () {
     const { look, minutes } = yield* makeWitness
     const app = yield* scenario(() => Effect.void)
@@ -242,7 +261,8 @@ describe("the time is", () => {
     const { draws, look, minutes } = yield* makeWitness
     const dates: Array<number> = []
     const logger = Logger.layer([Logger.make(({ date }) => dates.push(date.getTime()))])
-    const withService = Effect.flatMap(Random.Random, (random) => Effect.sync(() => random.nextDoubleUnsafe()))
+    const real = yield* Random.Random
+    const withService = Effect.map(Random.Random, (random) => assert.strictEqual(random, real))
     const inside = Effect.flatMap(Effect.context<never>(), (context) =>
       step(
         "a",

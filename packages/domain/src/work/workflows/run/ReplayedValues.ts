@@ -95,7 +95,7 @@ export class ReplayedValues {
   /** Begins a new stretch, because a coroutine receives an outcome from the time `at`. */
   noteOutcome(coroutine: Coroutine, label: string, at: number): void {
     const branch = this.branches.get(coroutine)
-    if (coroutine.step === undefined) this.latestMillis = Math.max(this.latestMillis, at)
+    this.latestMillis = Math.max(this.latestMillis, at)
     if (branch === undefined) return
     const [kind, name] = splitLabel(label)
     // Several branches may wait for one signal or child, and more than once.
