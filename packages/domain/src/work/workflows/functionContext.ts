@@ -93,6 +93,7 @@ const clockOf = (run: WorkflowRun, real: Clock): Clock => {
     )
   const toNanos = (millis: number) => BigInt(millis) * 1_000_000n
   return Object.assign(observedClock(real, constVoid), {
+    // Code that is not replayed reads its own clock, as it would outside a workflow.
     currentTimeMillis: replayed(real.currentTimeMillis, (millis) => millis),
     currentTimeNanos: replayed(real.currentTimeNanos, toNanos),
     monotonicTimeNanos: replayed(real.monotonicTimeNanos, toNanos),

@@ -66,8 +66,8 @@ describe("each replay gets the same time and numbers", () => {
     "after a step, a sleep and a signal": [
       (look) =>
         inOrder(
-          ...[look("a"), look("b"), takes("s", 1), look("c"), sleep("nap", 2 * minute), look("d")],
-          ...[signal("go"), look("e"), signal("early"), look("f")]
+          inOrder(look("a"), look("b"), takes("s", 1), look("c"), sleep("nap", 2 * minute), look("d")),
+          inOrder(signal("go"), look("e"), signal("early"), look("f"))
         ),
       { a: 0, b: 0, c: 1, d: 3, e: 5, f: 5 }
     ],
