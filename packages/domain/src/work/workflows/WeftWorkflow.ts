@@ -33,13 +33,16 @@ import * as Exit from "effect/Exit"
 import * as Layer from "effect/Layer"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
+import type * as Types from "effect/Types"
 import * as Workflow from "effect/workflow/Workflow"
 import * as WorkflowEngine from "effect/workflow/WorkflowEngine"
 import { isSameValue } from "../../backend/content.ts"
 import { invalidInput, isOutage } from "../../backend/errors.ts"
 import { millisOption } from "../../backend/input/durations.ts"
-import { checkOptions } from "../../backend/input/knownOptions.ts"
+import { checkOptions, requireKnownOptions } from "../../backend/input/knownOptions.ts"
 import { wholeOption } from "../../backend/input/numbers.ts"
+import type { StoreError } from "../../backend/StoreError.ts"
+import { onlyOutside } from "../../stm/context/onlyOutside.ts"
 import { Recognizer } from "../../stm/interop/compensations.ts"
 import { checkInto, isInto } from "../../stm/interop/deferredInto.ts"
 import { asOwnSide } from "../../stm/interop/ownRaces.ts"
@@ -53,6 +56,7 @@ import { Store } from "../../stm/store/Store.ts"
 import { adviceIn } from "../../stm/context/advice.ts"
 import { attemptOf, isInTransaction } from "../../stm/run/runTransaction.ts"
 import * as Tx from "../../stm/Tx.ts"
+import { Checked, checkExecutions, type CheckReport } from "./check/check.ts"
 import { handleJob, type Registered } from "./handleJob.ts"
 import { engines } from "./manage.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
@@ -65,10 +69,18 @@ import { runStep } from "./operations/steps.ts"
 import { optionsOf } from "./options.ts"
 import { awaitExit, exitOf, retryUnlessGone } from "./results.ts"
 import { DataWaits } from "./run/DataWaits.ts"
-import { NestedWork } from "./run/NestedWork.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, CurrentStep, endDryRun, type WorkflowRun } from "./run/WorkflowRun.ts"
-import { type Entry, ofPayload, prefixes, type Ref, withPayload } from "./stored/entries.ts"
+import {
+  childOf,
+  childSignal,
+  type Entry,
+  labelOf,
+  ofPayload,
+  prefixes,
+  type Ref,
+  withPayload
+} from "./stored/entries.ts"
 import { Executions, now, sleepOf } from "./stored/Executions.ts"
 import { startExpiry } from "./stored/expiry.ts"
 import { labellingItems } from "./stored/itemMembers.ts"
@@ -81,10 +93,11 @@ import * as Resume from "./stored/resume.ts"
 import * as Scheduling from "./stored/scheduling.ts"
 import { ifOwnEngineOrDie } from "./tenantGuard.ts"
 
-export { awaitResult, type Execution, get, interruptAll, list, remove, resume } from "./manage.ts"
+export { awaitResult, type Execution, get, interruptAll, list, release, remove, resume } from "./manage.ts"
 export type { Transactor } from "./operations/insideTransaction.ts"
-export { Transact } from "./operations/steps.ts"
+export { Nondeterministic, Transact } from "./operations/steps.ts"
 export { withOptions } from "./options.ts"
+export type { CheckReport }
 export { withScheduling } from "./stored/scheduling.ts"
 
 /** Give all processes with one `name` the same options, except `concurrency` and `grace`. */
@@ -279,7 +292,7 @@ const withChildren = (shared: Shared, defaultExecute: Engine["execute"]): Engine
     const run = yield* runOf(shared)
     if (run === undefined || (detached && !discard))
       return yield* Effect.andThen(endDryRun, defaultExecute(workflow, options))
-    const child: Ref = [workflow._tag, executionId]
+    const child = childOf(labelOf("signal", run.aliasOf("signal", childSignal([workflow._tag, executionId]))))!
     const scheduling = Scheduling.choose(workflow, options.payload, run.journal.get("start"))
     const payload = { ...(yield* Payload.make(workflow.payloadSchema, options.payload)), scheduling }
     const mayOutlive = optionsOf(workflow).onParentSuccess !== "stop"
@@ -363,7 +376,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   if (grace !== undefined) millisOption("grace of WeftWorkflow", grace)
   const [shared, scope] = [yield* makeShared(options, handles), yield* Effect.scope]
   const { dataWaits, executions, store } = shared
-  const closed = Deferred.makeUnsafe<never>()
+  const [closed, checked] = [Deferred.makeUnsafe<never>(), yield* Checked]
   yield* Effect.addFinalizer(() => Deferred.interrupt(closed))
   const startCleanupTasks = yield* Effect.cached(
     Effect.andThen(
@@ -372,12 +385,14 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     )
   )
   const register = Effect.fnUntraced(
-    function* (workflow: Workflow.Any, body: Registered["body"], nestedWork: NestedWork) {
+    function* (workflow: Workflow.Any, body: Registered["body"]) {
       yield* shared.recognizer.learnCopyOf(workflow)
       yield* checkInto(engine, workflow)
+      const code = { shared, engine, workflow, body, knownPatches: new Set<string>() }
+      if (checked !== undefined) return void checked.push({ code, context: yield* Effect.context<never>() })
       yield* startCleanupTasks
       const watch = yield* dataWaits.watcher(concurrency)
-      const registered = { shared, engine, workflow, body, watch, knownPatches: new Set<string>(), nestedWork }
+      const registered = { ...code, watch }
       const queue = executions.queue(workflow._tag)
       const sharing: SharingOptions = { concurrency, grace, fairPriority, prefetch: 0 }
       yield* Effect.forkScoped(forever(queue.worker((last, job) => handleJob(registered, last, job), sharing)))
@@ -396,16 +411,12 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     deferredResult: unused,
     deferredDone: unused
   }
-  const effectEngine = WorkflowEngine.makeUnsafe({ ...methods, register: unused })
-  // Effect passes on only a wrapper of the handler, which is new each time.
-  const registerHandler: Engine["register"] = (workflow, handler) =>
-    WorkflowEngine.makeUnsafe({ ...methods, register: (_, body) => register(workflow, body, NestedWork.of(handler)) })
-      .register(workflow, handler)
-      .pipe(Effect.updateContext(labellingItems))
+  const effectEngine = WorkflowEngine.makeUnsafe({ ...methods, register })
   const execute = withChildren(shared, effectEngine.execute)
   const engine: Engine = {
     ...effectEngine,
-    register: (workflow, body) => ifOwnEngineOrDie(shared, registerHandler(workflow, body)),
+    register: (workflow, body) =>
+      ifOwnEngineOrDie(shared, Effect.updateContext(effectEngine.register(workflow, body), labellingItems)),
     execute: (workflow, options) => ifOwnEngineOrDie(shared, execute(workflow, options)),
     poll: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.poll(workflow, id)),
     interrupt: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.interrupt(workflow, id)),
@@ -439,6 +450,38 @@ export const layer = (options: Options = {}): Layer.Layer<WorkflowEngine.Workflo
   let handles: Handles | undefined
   return Layer.effectContext(Effect.suspend(() => make(options, (handles ??= makeHandles(options)))))
 }
+
+/**
+ * Replays the open executions against the code in `workflows`, and reports which of them a deploy of that code would
+ * stop. Pass the `toLayer` of your workflows, with their services. If your engine has a `name`, provide it to them.
+ *
+ * The check starts no worker, runs no step and no compensation, and only reads the store. It replays each execution up to
+ * its first unfinished step or wait. **Your code outside steps does run**, and so does all else that the Layer starts.
+ *
+ * ```ts
+ * const { findings, isSafe } = yield* WeftWorkflow.check(Order.toLayer(processOrder))
+ * ```
+ *
+ * - Errors: `InvalidInput` if the Layer has no workflow. What it finds is in the report, and no error.
+ * - Cost: a read and a replay for each open execution, 32 at a time. It keeps the ids of all of them.
+ */
+export const check = <E, R, E2 = never, R2 = never>(
+  workflows: Layer.Layer<never, E, R>,
+  options?: {
+    /** Called after each execution. */
+    readonly onProgress?:
+      | ((progress: { readonly checked: number; readonly total: number }) => Effect.Effect<unknown, E2, R2>)
+      | undefined
+  }
+): Effect.Effect<
+  CheckReport,
+  E | Types.NoInfer<E2> | StoreError,
+  Store | Exclude<R, WorkflowEngine.WorkflowEngine> | Types.NoInfer<R2>
+> =>
+  requireKnownOptions("WeftWorkflow.check", options, { onProgress: true }).pipe(
+    Effect.andThen(onlyOutside("WeftWorkflow.check")),
+    Effect.andThen(checkExecutions(Layer.provide(workflows, layer()), options?.onProgress ?? (() => Effect.void)))
+  )
 
 /**
  * Returns whether this execution runs the step `name`, which a deploy has added. Returns `false` if an earlier run of
@@ -477,7 +520,7 @@ const withRun = <A, R>(caller: string, use: (run: WorkflowRun) => Effect.Effect<
   )
 
 const mark = (marker: "added" | "removed", names: ReadonlyArray<string>) =>
-  withRun(marker, ({ renames }) => Effect.sync(() => names.forEach((name) => renames.markers[marker].add(name))))
+  withRun(marker, ({ unclaimed }) => Effect.sync(() => names.forEach((name) => unclaimed.markers[marker].add(name))))
 
 /**
  * Says that these steps are not old ones under new names, so that even an execution which is past their place runs

@@ -2,6 +2,7 @@
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
 import { isUnseenById } from "../jobs/operations/isUnseen.ts"
@@ -24,6 +25,7 @@ import {
 import { Journal } from "./stored/Journal.ts"
 import { interruptLine } from "./stored/openLimits.ts"
 import { unknownStep } from "./stored/progress.ts"
+import { checkRelease, type Release, shownStall, tryRelease } from "./stored/release.ts"
 import { removeExecution } from "./stored/remove.ts"
 import * as Resume from "./stored/resume.ts"
 import { checkedKey } from "./stored/scheduling.ts"
@@ -31,6 +33,7 @@ import { awaited, describe, maxWaitsFor, resultOf, timelineOf, notUndone } from 
 import { listLengthsOf, retriesOf } from "../jobs/inbox/countJobs.ts"
 
 export { isSleep } from "./stored/Executions.ts"
+export type { Release }
 
 /**
  * `ready`: it waits for a worker or for its group. `stalled`: its last run has failed, and is retried. `failed`: it
@@ -398,6 +401,7 @@ export const show = Effect.fnUntraced(function* (found: Found, id: string) {
     failureId: Resume.failureIdOf(job),
     result: end?.value,
     steps: halt && Resume.needsStep(halt) ? Resume.stepsOf(halt) : undefined,
+    stall: row.state === "stalled" ? shownStall(journal) : undefined,
     canKeepPayload: halt?.refused && true,
     isInterrupting: journal.has("interrupt") && result === undefined,
     owed:
@@ -442,6 +446,22 @@ export const stop = Effect.fnUntraced(function* (
 /** Lets a failed or stalled execution run again. */
 export const resume = ({ executions, tag }: Found, id: string, request?: Resume.Request) =>
   Resume.resume(executions, [tag, id], request)
+
+/** Lets an execution continue that has stalled at work which its code has passed over. */
+export const release = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string, request: Release) {
+  yield* checkRelease(request)
+  const why = yield* tryRelease(executions, [tag, id], request)
+  if (why !== undefined)
+    return yield* invalidInput(`Execution ${id} of workflow ${JSON.stringify(tag)} was not released, because ${why}`)
+})
+
+/** Releases all stalled executions to which `request` applies, and returns how many. */
+export const releaseAll = Effect.fnUntraced(function* (found: Found, request: Release) {
+  yield* checkRelease(request)
+  const one = (id: string) => tryRelease(found.executions, [found.tag, id], request)
+  const refusals = yield* Effect.forEach((yield* failureIds(found, "stalled")).keys(), one, { concurrency: 32 })
+  return refusals.filter((why) => why === undefined).length
+})
 
 /**
  * Returns the id of the execution's current failure. A later `resume` with that `failureId` repeats no newer failure.

@@ -258,6 +258,37 @@ export const resume = (
   )
 
 /**
+ * Lets executions continue that have stalled because their code has passed over earlier work, as `weft workflow release`
+ * does. Pass the id of one, or `{ all: true }` for all that have stalled at that work. Returns how many it has released.
+ *
+ * - `gone`: the code no longer has this work. The new work runs.
+ * - `renamed`: the new work `to` is the old work `from`, and gets its result. If the old step has not finished, it runs
+ *   again. A sleep keeps its end, and a signal that has not arrived is awaited under its new name.
+ *
+ * The names are those that `removed` takes. If the code has further changes, an execution may stall again.
+ *
+ * - Errors: `InvalidInput` if the one execution has not stalled at that work. Nothing is changed then.
+ * - Cost: one commit for each execution. With `all`, it reads each stalled one.
+ */
+export const release = (
+  workflow: Workflow.Any,
+  executions: string | { readonly all: true },
+  options:
+    | { readonly gone: ReadonlyArray<string>; readonly renamed?: undefined }
+    | { readonly renamed: { readonly from: string; readonly to: string }; readonly gone?: undefined }
+): Effect.Effect<number, StoreError, WorkflowEngine> =>
+  withWorkflow(workflow, (found) =>
+    Effect.gen(function* () {
+      yield* requireKnownOptions("WeftWorkflow.release", options, { gone: true, renamed: true })
+      if (typeof executions === "string") return yield* Effect.as(inspect.release(found, executions, options), 1)
+      if (executions?.all === true) return yield* inspect.releaseAll(found, options)
+      return yield* invalidInput(
+        "WeftWorkflow.release needs the id of an execution, or { all: true }. Nothing was released"
+      )
+    })
+  )
+
+/**
  * Deletes an execution that has ended, so that its idempotency key starts a new one. Returns `false` if no execution
  * has this id. Joins your transaction.
  *

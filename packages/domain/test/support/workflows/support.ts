@@ -91,15 +91,23 @@ export const waitUntil = <E, R>(what: string, condition: Effect.Effect<boolean, 
  * Makes a workflow with this body, named "Law" by default. Returns a client for its execution with the key "a". `start`
  * only starts that execution, and `result` also waits for its end. `call` runs an effect with the client's engine,
  * which has no workers. The option `halts` sets `SuspendOnFailure`, and `escapes` turns `CaptureDefects` off.
+ * That is on otherwise, unless `isPlain` leaves out both annotations.
  */
 export const scenario = Effect.fnUntraced(function* (
   body: (key: string) => InWorkflow<unknown>,
-  options?: WeftWorkflow.Options & { readonly halts?: boolean; readonly escapes?: boolean; readonly workflow?: string }
+  options?: WeftWorkflow.Options & {
+    readonly halts?: boolean
+    readonly escapes?: boolean
+    readonly isPlain?: boolean
+    readonly workflow?: string
+  }
 ) {
-  const { escapes, halts, workflow: name = "Law", ...ofEngine } = options ?? {}
-  const workflow = workflowNamed(name)
-    .annotate(Workflow.CaptureDefects, escapes !== true)
-    .annotate(Workflow.SuspendOnFailure, halts === true)
+  const { escapes, halts, isPlain, workflow: name = "Law", ...ofEngine } = options ?? {}
+  const workflow = isPlain
+    ? workflowNamed(name)
+    : workflowNamed(name)
+        .annotate(Workflow.CaptureDefects, escapes !== true)
+        .annotate(Workflow.SuspendOnFailure, halts === true)
   const layer = WeftWorkflow.layer({ grace: 0, ...ofEngine })
   const engine = Context.get(yield* Layer.build(layer), WorkflowEngine)
   const call = Effect.provideService(WorkflowEngine, engine)

@@ -46,7 +46,7 @@ law("a step that is added while its execution waits runs once", function* ({ doe
   let middle: WorkflowCode = does("charge")
   const app = yield* scenario(() => inOrder(does("first"), middle, signal("go"), does("ship")))
   yield* Effect.all([app.work, app.start, wait3s])
-  middle = inOrder(WeftWorkflow.added("pay"), does("pay"), sleep("pause", 500), middle)
+  middle = inOrder(WeftWorkflow.added("pay", "pause"), does("pay"), sleep("pause", 500), middle)
   yield* Effect.all([app.send("go"), app.result])
   assert.deepStrictEqual(log, ["first", "charge", "pay", "ship"])
 })

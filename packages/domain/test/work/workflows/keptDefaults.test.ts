@@ -151,7 +151,7 @@ law("a default that differs at each call keeps its first value, and stalls nothi
 law("a default is stored before a step acts on it", function* ({ log }) {
   const { kept, replay } = yield* started("payload", V1, ada)
   const count = Effect.map(kept, ({ length }) => log.push(`${length}`))
-  yield* replay(withPlan("free"), step("act", count))
+  yield* replay(withPlan("free"), Effect.andThen(WeftWorkflow.added("act"), step("act", count)))
   assert.deepStrictEqual(log, ["1"])
 })
 

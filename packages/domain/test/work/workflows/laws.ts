@@ -14,7 +14,7 @@ import type { Store } from "../../../src/stm/store/Store.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
-import { loggedStep, type scenario, step } from "../../support/workflows/support.ts"
+import { loggedStep, scenario, step } from "../../support/workflows/support.ts"
 
 /** A part of a workflow's body. Tests simulate a deploy by assigning other code to a variable of this type. */
 export type WorkflowCode = Effect.Effect<unknown, unknown, any>
@@ -37,6 +37,26 @@ export const makeOutage = (failure: WorkflowCode = Effect.fail("down")) => {
   let isOver = false
   return { call: Effect.suspend(() => (isOver ? Effect.void : failure)), end: Effect.sync(() => (isOver = true)) }
 }
+
+/** Starts an execution of `code`, and lets it run until it waits. `deploy` replaces the code and the worker. */
+export const deployed = Effect.fnUntraced(function* (code: WorkflowCode, options?: Parameters<typeof scenario>[1]) {
+  const app = yield* scenario(() => code, options)
+  let worker = yield* app.work
+  const stop = Effect.suspend(() => worker.stop)
+  const deploy = Effect.fnUntraced(function* (next: WorkflowCode) {
+    yield* stop
+    code = next
+    worker = yield* app.work
+  })
+  yield* inOrder(app.start, wait3s)
+  return {
+    ...app,
+    stop,
+    deploy,
+    restart: Effect.suspend(() => deploy(code)),
+    failure: Effect.map(Effect.andThen(wait3s, app.job), (job) => job?.failure ?? "")
+  }
+})
 
 type Scenario = Effect.Success<ReturnType<typeof scenario>>
 
@@ -64,7 +84,7 @@ const toolsOf = (log: Array<string>, server: Parameters<typeof openProcess>[0]) 
         run(Scope.provide(self, scope))
       ),
     // The reads and commits of the test's own process.
-    counts: { calls: 0 }
+    counts: { calls: 0, commits: 0 }
   }
 }
 
@@ -80,7 +100,14 @@ export const law = (
     const opened = openProcess({
       ...server,
       read: (request) => Effect.andThen(count, server.read(request)),
-      commit: (requests) => Effect.andThen(count, server.commit(requests))
+      commit: (requests) =>
+        Effect.andThen(
+          Effect.andThen(
+            count,
+            Effect.sync(() => tools.counts.commits++)
+          ),
+          server.commit(requests)
+        )
     })
     return Effect.flatMap(opened, ({ run }) => run(Effect.scoped(Effect.gen(() => body(tools))))).pipe(
       Effect.timeout("3 hours"),

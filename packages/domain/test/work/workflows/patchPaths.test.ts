@@ -9,7 +9,7 @@ import { assert } from "@effect/vitest"
 import { Effect, Schedule } from "effect"
 import { Activity, Workflow } from "effect/workflow"
 import type { Next } from "../../../src/work/workflows/operations/patches.ts"
-import { added as markAdded, patched } from "../../../src/work/workflows/WeftWorkflow.ts"
+import { added as markAdded, patched, removed } from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, promiseOf, race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { executeChild, failingStep, inOrder, inParallel, law, resumeWith, wait3s, type WorkflowCode } from "./laws.ts"
 
@@ -294,7 +294,7 @@ for (const [what, code] of Object.entries<WorkflowCode>({
 }))
   law(`a new patch is not reported as misplaced if the finished step ${what}`, function* () {
     const app = yield* startRelease(inOrder(book, signal("go")))
-    yield* inOrder(app.deploy(inOrder(code, sleep("replay", 1_500))), app.resume, wait3s)
+    yield* inOrder(app.deploy(inOrder(removed("go"), code, sleep("replay", 1_500))), app.resume, wait3s)
     assert.strictEqual(yield* app.state, "ended")
   })
 

@@ -95,7 +95,7 @@ for (const [what, [before, payout]] of Object.entries(guardedWork))
     code = old
     yield* Effect.all([app.send("verdict"), aLongWhile])
     assert.deepStrictEqual(log, [])
-    assert.include((yield* app.job)!.failure, 'without the patch "verdict"')
+    assert.match((yield* app.job)!.failure!, /(without the patch|not reached the signal) "verdict"/)
     code = inOrder(approval(before), old)
     yield* Effect.all([app.resume, app.result, wait3s])
     assert.deepStrictEqual(log, ["pay"])

@@ -25,7 +25,9 @@ const startParentAndChild = Effect.fnUntraced(function* (
   { halts = false, around = (child: WorkflowCode) => child, second = Effect.void as WorkflowCode } = {}
 ) {
   const options = { payload: { cents: Schema.Int }, error: Schema.Any, idempotencyKey: () => "a" }
-  const Pay = Workflow.make("Pay", options).annotate(Workflow.SuspendOnFailure, halts)
+  const Pay = Workflow.make("Pay", options)
+    .annotate(Workflow.CaptureDefects, true)
+    .annotate(Workflow.SuspendOnFailure, halts)
   let cents = 1
   const app = yield* scenario(() => around(Pay.execute({ cents })))
   const worker = Layer.provide(

@@ -8,7 +8,7 @@ import { Activity, DurableDeferred, DurableQueue, Workflow } from "effect/workfl
 import { PersistedQueue } from "effect/persistence"
 import { unavailable } from "../../../src/backend/errors.ts"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
-import { added, patched, removed } from "../../../src/work/workflows/WeftWorkflow.ts"
+import { added, Nondeterministic, patched, removed } from "../../../src/work/workflows/WeftWorkflow.ts"
 import {
   executions,
   promiseOf,
@@ -19,29 +19,19 @@ import {
   step,
   transactional
 } from "../../support/workflows/support.ts"
-import { failingStep, inOrder, inParallel, law, makeOutage, resumeWith, wait3s, type WorkflowCode } from "./laws.ts"
+import {
+  deployed,
+  failingStep,
+  inOrder,
+  inParallel,
+  law,
+  makeOutage,
+  resumeWith,
+  wait3s,
+  type WorkflowCode
+} from "./laws.ts"
 
 type Tools = Parameters<Parameters<typeof law>[1]>[0]
-
-/** Starts an execution of `code`, and lets it run until it waits. */
-const release = Effect.fnUntraced(function* (code: WorkflowCode, options?: Parameters<typeof scenario>[1]) {
-  const app = yield* scenario(() => code, options)
-  let worker = yield* app.work
-  const stop = Effect.suspend(() => worker.stop)
-  const deploy = Effect.fnUntraced(function* (next: WorkflowCode) {
-    yield* stop
-    code = next
-    worker = yield* app.work
-  })
-  yield* inOrder(app.start, wait3s)
-  return {
-    ...app,
-    stop,
-    deploy,
-    restart: Effect.suspend(() => deploy(code)),
-    failure: Effect.map(Effect.andThen(wait3s, app.job), (job) => job?.failure ?? "")
-  }
-})
 
 const raceNamed = (name: string, effect: WorkflowCode) =>
   DurableDeferred.raceAll({ name, success: Schema.Any, error: Schema.Any, effects: [effect, signal("never")] })
@@ -92,7 +82,7 @@ const places: Record<string, (name: string, tools: Tools) => WorkflowCode> = {
 
 for (const [place, codeOf] of Object.entries(places))
   law(`a rename of ${place} stalls the execution, and a rollback lets it end`, function* (tools) {
-    const app = yield* release(codeOf("charge", tools))
+    const app = yield* deployed(codeOf("charge", tools))
     yield* inOrder(app.deploy(codeOf("pay", tools)), app.send("go"))
     assert.match(yield* app.failure, /stalled.*"(in )?pay" is new.*not reached the (step|race) "charge".*patched/)
     assert.deepStrictEqual(tools.log, ["charge"])
@@ -112,11 +102,11 @@ for (const [how, options] of Object.entries({
     const [first, second] = yield* Effect.all([childNamed("Charge"), childNamed("Pay")])
     const codeOf = ({ workflow }: typeof first) =>
       inOrder(step("first", Effect.void), workflow.execute({ key: "a" }, options as { discard: true }), go)
-    const app = yield* Effect.andThen(inOrder(first.work, second.work), release(codeOf(first)))
+    const app = yield* Effect.andThen(inOrder(first.work, second.work), deployed(codeOf(first)))
     yield* inOrder(app.deploy(codeOf(second)), app.send("go"), app.resume)
     assert.match(yield* app.failure, /the child "Pay" is new.*the child "Charge"/)
     assert.deepStrictEqual(log, ["Charge"])
-    yield* inOrder(app.deploy(inOrder(removed("Charge"), codeOf(second))), app.resume, wait3s, wait3s)
+    yield* inOrder(app.deploy(inOrder(removed("Charge"), added("Pay"), codeOf(second))), app.resume, wait3s, wait3s)
     assert.deepStrictEqual(log, ["Charge", "Pay"])
   })
 
@@ -126,7 +116,7 @@ law("a rename of a durable queue adds no second item", function* ({ log, note })
     DurableQueue.make({ name, payload: {}, idempotencyKey: () => "a" })
   )
   const codeOf = (queue: typeof charges) => Effect.provide(inOrder(DurableQueue.process(queue!, {}), go), queues)
-  const app = yield* release(codeOf(charges))
+  const app = yield* deployed(codeOf(charges))
   for (const queue of [charges!, payments!])
     yield* app.call(Effect.provide(Layer.build(DurableQueue.worker(queue, () => note(queue.name))), queues))
   yield* inOrder(wait3s, app.deploy(codeOf(payments)), app.send("go"))
@@ -135,22 +125,25 @@ law("a rename of a durable queue adds no second item", function* ({ log, note })
 })
 
 law("a rename of a step that a shutdown has cut off stalls the execution", function* ({ log, slow }) {
-  const app = yield* release(slow("charge"))
+  const app = yield* deployed(slow("charge"))
   yield* app.deploy(slow("pay"))
   assert.match(yield* app.failure, /"pay" is new.*"charge"/)
   assert.deepStrictEqual(log, ["charge begins"])
 })
 
-law("a renamed sleep does not start anew, and a removed one needs no marker", function* ({ does, log }) {
-  const app = yield* release(inOrder(sleep("trial", 60_000), does("bill"), sleep("month", 10_000)))
+law("a renamed sleep does not start anew, and a removed one needs its marker", function* ({ does, log }) {
+  const app = yield* deployed(inOrder(sleep("trial", 60_000), does("bill"), sleep("month", 10_000)))
   yield* inOrder(app.deploy(inOrder(sleep("free", 60_000), does("bill"))), app.resume)
   assert.match(yield* app.failure, /the sleep "free" is new.*the sleep "trial"/)
-  yield* inOrder(app.deploy(inOrder(does("bill"), sleep("month", 10_000))), app.resume, wait3s)
+  const rest = inOrder(does("bill"), sleep("month", 10_000))
+  yield* inOrder(app.deploy(rest), app.resume)
+  assert.match(yield* app.failure, /the step "bill" is new.*the sleep "trial"/)
+  yield* inOrder(app.deploy(inOrder(removed("trial"), rest)), app.resume, wait3s)
   assert.deepStrictEqual([yield* app.failure, log], ["", ["bill"]])
 })
 
 law("an execution does not wait again for a renamed signal that it has received", function* () {
-  const app = yield* release(inOrder(signal("approved"), go))
+  const app = yield* deployed(inOrder(signal("approved"), go))
   yield* inOrder(app.send("approved"), wait3s, app.deploy(inOrder(signal("accepted"), go)), app.send("go"))
   assert.match(yield* app.failure, /the signal "accepted" is new.*the signal "approved"/)
 })
@@ -160,7 +153,7 @@ law("a deadline does not win against a branch that is held back", function* ({ d
     inOrder(
       Effect.raceFirst(inOrder(does(name), go, does("ship")), inOrder(sleep("limit", 20_000), Effect.fail("late")))
     )
-  const app = yield* release(codeOf("charge"))
+  const app = yield* deployed(codeOf("charge"))
   yield* inOrder(app.deploy(codeOf("pay")), app.send("go"), Effect.sleep("1 minute"))
   yield* inOrder(app.deploy(codeOf("charge")), app.result)
   assert.deepStrictEqual(log, ["charge", "ship"])
@@ -168,7 +161,7 @@ law("a deadline does not win against a branch that is held back", function* ({ d
 
 law("a step in flight finishes before the execution stalls", function* ({ does, log, slow }) {
   const codeOf = (name: string) => inParallel(inOrder(does(name), go), slow("other"))
-  const app = yield* release(codeOf("charge"))
+  const app = yield* deployed(codeOf("charge"))
   yield* inOrder(app.deploy(codeOf("pay")), Effect.sleep("10 seconds"))
   assert.match(yield* app.failure, /"pay" is new/)
   assert.deepStrictEqual(log, ["charge", "other begins", "other begins", "other"])
@@ -178,7 +171,7 @@ for (const [where, join] of Object.entries({ before: inOrder, beside: inParallel
   law(`a resume does not hide a rename ${where} the failed step`, function* ({ does, log }) {
     const { call, end } = makeOutage(inOrder(Effect.sleep(500), Effect.fail("down")))
     const codeOf = (name: string) => inOrder(join(does(name), step("ship", call)), go)
-    const app = yield* release(codeOf("charge"), { halts: true })
+    const app = yield* deployed(codeOf("charge"), { halts: true })
     yield* inOrder(end, app.deploy(codeOf("pay")), app.resume, wait3s, app.send("go"))
     assert.match(yield* app.failure, /"pay" is new.*"charge"/)
     assert.deepStrictEqual(log, ["charge"])
@@ -191,7 +184,7 @@ law("a typo in a patch runs no step retroactively", function* ({ does, log }) {
       go,
       does("ship")
     )
-  const app = yield* release(inOrder(does("charge"), go))
+  const app = yield* deployed(inOrder(does("charge"), go))
   yield* inOrder(app.deploy(codeOf("chrage")), app.send("go"))
   assert.match(yield* app.failure, /"pay" is new.*"charge"/)
   yield* inOrder(app.deploy(codeOf("charge")), app.result)
@@ -199,10 +192,10 @@ law("a typo in a patch runs no step retroactively", function* ({ does, log }) {
 })
 
 law("a removal and an insertion stall until they have their markers", function* ({ does, log }) {
-  const app = yield* release(inOrder(does("old"), does("charge"), go))
+  const app = yield* deployed(inOrder(does("old"), does("charge"), go))
   const code = inOrder(does("new"), does("charge"), go, does("ship"))
   yield* inOrder(app.deploy(inOrder(removed("old"), code)), app.send("go"))
-  assert.match(yield* app.failure, /"new" is new.*reached the step "charge"\./)
+  assert.match(yield* app.failure, /"new" is new.*reached the step "charge", the signal "go"\./)
   yield* inOrder(app.deploy(inOrder(added("new"), code)), app.resume)
   assert.match(yield* app.failure, /"ship" is new.*reached the step "old"\./)
   yield* inOrder(app.deploy(inOrder(removed("old"), code)), app.result)
@@ -227,14 +220,14 @@ const deploysWithoutMarker: Record<string, (tools: Tools) => readonly [WorkflowC
 for (const [what, codesOf] of Object.entries(deploysWithoutMarker))
   law(`a deploy that ${what} needs no marker`, function* (tools) {
     const [old, next] = codesOf(tools)
-    const app = yield* release(inOrder(old, go))
+    const app = yield* deployed(inOrder(old, go))
     const before = [...tools.log]
     yield* inOrder(app.deploy(inOrder(next, go, tools.does("ship"))), app.send("go"))
     assert.deepStrictEqual([yield* app.failure, tools.log], ["", [...before, "ship"]])
   })
 
 law("new work waits for a branch that a promise keeps from its finished step", function* ({ does, log }) {
-  const app = yield* release(inParallel(inOrder(promiseOf(2_500), does("late")), inOrder(go, does("ship"))))
+  const app = yield* deployed(inParallel(inOrder(promiseOf(2_500), does("late")), inOrder(go, does("ship"))))
   yield* inOrder(wait3s, app.send("go"), wait3s)
   assert.deepStrictEqual([yield* app.failure, log], ["", ["late", "ship"]])
 })
@@ -242,7 +235,7 @@ law("new work waits for a branch that a promise keeps from its finished step", f
 law("a resume may leave the steps of a fallback behind", function* ({ does, log }) {
   const { call, end } = makeOutage()
   const paid = Effect.catch(step("card", call), () => inOrder(does("invoice"), failingStep))
-  const app = yield* release(inOrder(paid, does("ship"), go, does("mail")), { halts: true })
+  const app = yield* deployed(inOrder(paid, does("ship"), go, does("mail")), { halts: true })
   yield* inOrder(end, resumeWith(app, "card"), wait3s, app.send("go"), app.result)
   assert.deepStrictEqual(log, ["invoice", "ship", "mail"])
 })
@@ -253,14 +246,14 @@ law("a step that a resume repeats may run other nested steps", function* ({ does
     onFailure: () => inOrder(does("a"), Effect.sleep(100), Effect.fail("no")),
     onSuccess: () => does("b")
   })
-  const app = yield* release(step("outer", code), { halts: true })
+  const app = yield* deployed(step("outer", code), { halts: true })
   yield* inOrder(end, app.resume, app.result)
   assert.deepStrictEqual(log, ["a", "b"])
 })
 
 law("a crash that has lost the event of a nested step does not stall its outer step", function* ({ does, log }) {
   const { call, end } = makeOutage(inOrder(does("inner"), Effect.never))
-  const app = yield* release(inOrder(step("outer", call), go, does("ship")))
+  const app = yield* deployed(inOrder(step("outer", call), go, does("ship")))
   yield* app.stop
   const keys = yield* executions.journal.keys({ prefix: ["Law", app.id] })
   yield* executions.journal.removeMany(keys.filter(([, , kind, name]) => kind === "events" || name.includes("outer")))
@@ -272,7 +265,7 @@ for (const detached of [true, false])
   law(`a child that a finished transactional step has started does not count, detached: ${detached}`, function* () {
     const { workflow } = yield* scenario(() => go, { workflow: "Child" })
     const starts = transactional("starts", workflow.execute({ key: "a" }, { discard: true, detached }))
-    const app = yield* release(inOrder(starts, go, step("ship", Effect.void)))
+    const app = yield* deployed(inOrder(starts, go, step("ship", Effect.void)))
     // Earlier releases don't record where work has begun.
     yield* executions.journal.removeMany(yield* executions.journal.keys({ prefix: ["Law", app.id, "awaited"] }))
     yield* inOrder(app.send("go"), app.result)
@@ -280,14 +273,14 @@ for (const detached of [true, false])
 
 law("an interrupt ends an execution that has stalled at a rename", function* ({ does, log, undone }) {
   const codeOf = (name: string) => inOrder(undone(does("book"), "cancel"), does(name), go)
-  const app = yield* release(codeOf("charge"))
+  const app = yield* deployed(codeOf("charge"))
   yield* inOrder(app.deploy(codeOf("pay")), app.send("go"), wait3s, app.interrupt, Effect.exit(app.result))
   assert.deepStrictEqual(log, ["book", "charge", "cancel"])
 })
 
 law("a rename in a handler of an interrupt stalls the execution", function* ({ does, log }) {
   const codeOf = (name: string) => Effect.onInterrupt(signal("never"), () => Effect.orDie(inOrder(does(name), go)))
-  const app = yield* release(codeOf("refund"))
+  const app = yield* deployed(codeOf("refund"))
   yield* inOrder(app.interrupt, wait3s, app.deploy(codeOf("repay")), app.send("go"))
   assert.match(yield* app.failure, /"repay" is new.*"refund"/)
   assert.deepStrictEqual(log, ["refund"])
@@ -299,7 +292,7 @@ law("a patch whose `before` an earlier iteration has started does not skip its s
       Effect.when(does(`approve ${i}`), patched(`approve ${i}`, { before: { sleep: "limit" } })),
       Effect.raceFirst(signal(`paid ${i}`), sleep("limit", 600_000))
     )
-  const app = yield* release(inOrder(month(1), month(2)))
+  const app = yield* deployed(inOrder(month(1), month(2)))
   yield* app.send("paid 1")
   assert.include(yield* app.failure, "names the sleep limit, which also comes before the new step")
   assert.deepStrictEqual(log, ["approve 1"])
@@ -309,7 +302,7 @@ for (const options of [{ halts: true }, { escapes: true }])
   law(`a bug's cleanup does not stall the fixed code, with ${JSON.stringify(options)}`, function* ({ does, log }) {
     const { call, end } = makeOutage(Effect.die("bug"))
     const cleanup = Effect.orDie(inParallel(does("alert"), step("outer", does("inner"))))
-    const app = yield* release(
+    const app = yield* deployed(
       Effect.onError(inOrder(does("charge"), call, does("ship")), () => cleanup),
       options
     )
@@ -319,7 +312,7 @@ for (const options of [{ halts: true }, { escapes: true }])
 
 law("after a resume that repeats no step, fixed code may handle a failure differently", function* ({ does, log }) {
   const codeOf = (name: string, mail: WorkflowCode) => inOrder(does(name), mail, does("ship"))
-  const app = yield* release(
+  const app = yield* deployed(
     codeOf(
       "charge",
       Effect.tapError(failingStep, () => does("alert"))
@@ -334,7 +327,7 @@ law("after a resume that repeats no step, fixed code may handle a failure differ
 
 law("a step inside a step that has lost its race does not count", function* ({ does, log }) {
   const lost = Effect.raceFirst(step("outer", inOrder(does("inner"), Effect.never)), sleep("limit", 500))
-  const app = yield* release(inOrder(lost, go, does("ship")))
+  const app = yield* deployed(inOrder(lost, go, does("ship")))
   yield* inOrder(app.send("go"), app.result)
   assert.deepStrictEqual(log, ["inner", "ship"])
 })
@@ -349,7 +342,7 @@ const lostBranches: Record<string, (branch: WorkflowCode, rival: WorkflowCode) =
 for (const [how, join] of Object.entries(lostBranches))
   law(`a step that restarts need not reach the work of a branch that ${how}`, function* ({ does, log }) {
     const branch = inOrder(Effect.sleep(500), does("late"), Effect.never)
-    const app = yield* release(
+    const app = yield* deployed(
       step("outer", inOrder(join(branch, step("rival", Effect.sleep(1_000))), go, does("ship")))
     )
     yield* inOrder(Effect.sleep("1 minute"), app.send("go"), Effect.sleep("1 minute"))
@@ -362,6 +355,9 @@ const firstThen = (first: WorkflowCode, later: WorkflowCode = Effect.void): Work
   return Effect.suspend(() => (count++ === 0 ? first : later))
 }
 
+/** A step that may take another path when it restarts. */
+const varying = (name: string, code: WorkflowCode) => step(name, code).annotate(Nondeterministic, true)
+
 const restarts: Record<string, () => WorkflowCode> = {
   "a suspension": () => go,
   "an outage": () => firstThen(Effect.fail(unavailable("down")))
@@ -370,7 +366,7 @@ const restarts: Record<string, () => WorkflowCode> = {
 for (const [after, pause] of Object.entries(restarts))
   law(`a step may choose other nested steps after ${after}`, function* ({ does, log }) {
     const choice = firstThen(raceNamed("race", Effect.as(does("a"), 1)), does("b"))
-    const app = yield* release(step("outer", inOrder(firstThen(does("c")), choice, pause(), does("mail"))))
+    const app = yield* deployed(varying("outer", inOrder(firstThen(does("c")), choice, pause(), does("mail"))))
     yield* inOrder(Effect.sleep("1 minute"), app.send("go"), app.result)
     assert.deepStrictEqual(log, ["c", "a", "b", "mail"])
   })
@@ -383,43 +379,38 @@ const laterWaits: Record<string, WorkflowCode> = {
 
 for (const [what, wait] of Object.entries(laterWaits))
   law(`in a new process, a step may skip a nested step before ${what}`, function* ({ does, log }) {
-    const app = yield* release(step("outer", inOrder(firstThen(does("create")), wait, inParallel(does("mail")))))
+    const app = yield* deployed(varying("outer", inOrder(firstThen(does("create")), wait, inParallel(does("mail")))))
     yield* inOrder(Effect.sleep("1 minute"), app.restart, app.send("go"), app.result)
     assert.deepStrictEqual(log, ["create", "mail"])
   })
 
-law("a new process stalls at another choice, until its code has made the old one", function* ({ does, log }) {
-  let choice = "a"
-  const app = yield* release(
-    step(
-      "outer",
-      inOrder(
-        Effect.suspend(() => does(choice)),
-        go
-      )
-    )
+for (const isNewProcess of [true, false])
+  law(
+    `a step that makes another choice stalls until it is annotated, new process: ${isNewProcess}`,
+    function* ({ does, log }) {
+      const code = inOrder(firstThen(does("a"), does("b")), go)
+      const app = yield* deployed(step("outer", code))
+      yield* inOrder(Effect.sleep("1 minute"), isNewProcess ? app.restart : Effect.void, app.send("go"))
+      assert.match(yield* app.failure, /"b" is new.*the step "a".*"outer" may take another path.*Nondeterministic/)
+      yield* inOrder(app.deploy(varying("outer", code)), app.result)
+      assert.deepStrictEqual(log, ["a", "b"])
+    }
   )
-  choice = "b"
-  yield* inOrder(app.restart, app.send("go"), Effect.sleep("1 minute"))
-  assert.include(yield* app.failure, "has restarted in another process")
-  yield* inOrder(
-    app.stop,
-    Effect.sync(() => (choice = "a"))
-  )
-  const other = app.call(app.workflow.execute({ key: "other" }, { discard: true }))
-  yield* inOrder(
-    app.restart,
-    other,
-    Effect.sleep(300),
-    Effect.sync(() => (choice = "b")),
-    app.result
-  )
-  assert.deepStrictEqual(log, ["a", "a", "b"])
+
+law("the annotation of a step does not hide a rename in the step inside it, or before it", function* ({ does, log }) {
+  const codeOf = (first: string, inner: string) =>
+    inOrder(does(first), varying("outer", step("middle", inOrder(does(inner), go))))
+  const app = yield* deployed(codeOf("book", "charge"))
+  yield* inOrder(app.deploy(codeOf("book", "pay")), app.send("go"))
+  assert.match(yield* app.failure, /"pay" is new.*"charge"/)
+  yield* inOrder(app.deploy(inOrder(added("reserve"), codeOf("reserve", "pay"))), app.resume)
+  assert.match(yield* app.failure, /"pay" is new.*"book"/)
+  assert.deepStrictEqual(log, ["book", "charge", "reserve"])
 })
 
 law("a new process keeps to the path that a step has changed to", function* ({ does, log }) {
   const rest = inOrder(does("b"), signal("next"), does("mail"))
-  const app = yield* release(step("outer", firstThen(inOrder(does("a"), go), rest)))
+  const app = yield* deployed(varying("outer", firstThen(inOrder(does("a"), go), rest)))
   yield* inOrder(app.send("go"), Effect.sleep("1 minute"), app.restart)
   yield* executions.journal.removeMany(yield* executions.journal.keys({ prefix: ["Law", app.id, "events"] }))
   yield* inOrder(app.send("next"), app.result)
@@ -429,7 +420,7 @@ law("a new process keeps to the path that a step has changed to", function* ({ d
 law("a nested step that its step has come back to counts again", function* ({ does, log }) {
   const codeOf = (name: string) => step("outer", inParallel(inOrder(Effect.sleep(500), does(name)), rest))
   const rest = inOrder(go, does("ship"), signal("next"))
-  const app = yield* release(codeOf("charge"))
+  const app = yield* deployed(codeOf("charge"))
   yield* inOrder(Effect.sleep("1 minute"), app.send("go"), Effect.sleep("1 minute"))
   yield* inOrder(app.deploy(codeOf("pay")), app.send("next"), Effect.sleep("1 minute"))
   assert.deepStrictEqual(log, ["charge", "ship"])
@@ -444,14 +435,14 @@ const besideLaterWork: Record<string, (work: WorkflowCode, later: WorkflowCode) 
 for (const [where, join] of Object.entries(besideLaterWork))
   law(`later work of a step does not hide a rename in ${where}`, function* ({ does, log }) {
     const later = inOrder(sleep("pause", 1_000), go, step("ship", Effect.sleep(1_000)))
-    const app = yield* release(step("outer", join(does("charge"), later)))
+    const app = yield* deployed(step("outer", join(does("charge"), later)))
     yield* inOrder(Effect.sleep("1 minute"), app.deploy(step("outer", join(does("pay"), later))), app.send("go"))
     yield* Effect.sleep("1 minute")
     assert.deepStrictEqual(log, ["charge"])
   })
 
 law("an added nested step does not hide a rename behind it", function* ({ does, log }) {
-  const app = yield* release(step("outer", inOrder(does("charge"), go)))
+  const app = yield* deployed(step("outer", inOrder(does("charge"), go)))
   const checks = ["check", "approve"].map((name) => inOrder(added(name), does(name)))
   yield* app.deploy(step("outer", inOrder(...checks, does("pay"), go)))
   yield* inOrder(app.send("go"), Effect.sleep("10 minutes"))
@@ -459,41 +450,31 @@ law("an added nested step does not hide a rename behind it", function* ({ does, 
 })
 
 law("work beside a step that has skipped a nested step in a new process goes on", function* ({ does, log }) {
-  const outer = step("outer", inOrder(firstThen(does("create")), go, does("mail"), signal("never")))
-  const app = yield* release(inParallel(outer, inOrder(signal("next"), does("ship"))))
+  const outer = varying("outer", inOrder(firstThen(does("create")), go, does("mail"), signal("never")))
+  const app = yield* deployed(inParallel(outer, inOrder(signal("next"), does("ship"))))
   yield* inOrder(Effect.sleep("1 minute"), app.restart, app.send("go"), Effect.sleep("1 minute"))
   yield* inOrder(app.send("next"), Effect.sleep("1 minute"))
   assert.deepStrictEqual(log, ["create", "mail", "ship"])
 })
 
-law("a nested step without a record of its place does not stall code that nests it", function* ({ does, log }) {
-  const app = yield* release(inOrder(step("outer", inOrder(does("inner"), firstThen(Effect.never))), does("ship")))
-  yield* app.stop
-  // That is all which an earlier release leaves, if it is killed right after the nested step.
-  const keys = yield* executions.journal.keys({ prefix: ["Law", app.id] })
-  yield* executions.journal.removeMany(keys.filter(([, , kind]) => kind !== "start" && kind !== "step"))
-  yield* inOrder(app.restart, app.call(app.workflow.execute({ key: "other" })), app.result)
-  assert.deepStrictEqual(log, ["inner", "inner", "ship", "ship"])
-})
-
 law("a race that has started a child inside a finished step does not count", function* ({ does, log }) {
   const { workflow } = yield* scenario(() => go, { workflow: "Child" })
   const starts = raceNamed("race", workflow.execute({ key: "a" }, { discard: true }))
-  const app = yield* release(inOrder(step("outer", starts), go, does("ship")))
+  const app = yield* deployed(inOrder(step("outer", starts), go, does("ship")))
   yield* inOrder(app.restart, app.send("go"))
   assert.deepStrictEqual([yield* app.failure, log], ["", ["ship"]])
 })
 
 law("nor does a race without waits, beside which a compensation was registered", function* ({ does, log, undone }) {
   const racing = step("outer", race(Effect.as(Effect.sleep(500), 1)))
-  const app = yield* release(inOrder(inParallel(racing, undone(does("book"), "cancel")), go, does("ship")))
+  const app = yield* deployed(inOrder(inParallel(racing, undone(does("book"), "cancel")), go, does("ship")))
   yield* inOrder(app.restart, app.send("go"))
   assert.deepStrictEqual([yield* app.failure, log], ["", ["book", "ship"]])
 })
 
 law("a shutdown does not hide a rename in a branch of a step", function* ({ does, log }) {
   const codeOf = (name: string) => step("outer", inParallel(inOrder(does(name), Effect.never), Effect.never))
-  const app = yield* release(codeOf("charge"))
+  const app = yield* deployed(codeOf("charge"))
   yield* inOrder(app.deploy(codeOf("pay")), Effect.sleep("1 minute"))
   assert.deepStrictEqual(log, ["charge"])
 })
@@ -504,14 +485,14 @@ law("a child that starts again need not reach the work of its interrupt", functi
   const child = yield* scenario(() => inOrder(Effect.onInterrupt(go, handler), does("ship")), { workflow: "Child" })
   const start = child.workflow.execute({ key: "a" })
   yield* inOrder(alert.work, child.work)
-  const app = yield* release(inOrder(Effect.raceFirst(start, sleep("limit", 2_000)), start))
+  const app = yield* deployed(inOrder(Effect.raceFirst(start, sleep("limit", 2_000)), start))
   yield* inOrder(wait3s, child.send("go"), app.result)
   assert.deepStrictEqual(log, ["alert", "ship"])
 })
 
 law("a nested step that waits for a signal gets it while other work is held back", function* ({ does, log }) {
   const codeOf = (name: string) => inParallel(does(name), step("outer", inOrder(go, does("inner"))))
-  const app = yield* release(codeOf("charge"))
+  const app = yield* deployed(codeOf("charge"))
   yield* inOrder(app.deploy(inOrder(added("inner"), codeOf("pay"))), app.send("go"))
   assert.match(yield* app.failure, /"pay" is new/)
   assert.deepStrictEqual(log, ["charge", "inner"])

@@ -30,10 +30,10 @@ type Signal = Schemas & { readonly name: string }
  * the same name, and each must get its own entry. So inside a compensation, the name also says which work is being
  * compensated.
  */
-const storedNameOf = ({ state }: WorkflowRun, name: string): string =>
+const storedNameOf = ({ aliasOf, state }: WorkflowRun, name: string): string =>
   (name.startsWith(prefixes.race) || name.startsWith(prefixes.clock)) && state._tag === "finalizing"
-    ? `${name} (for ${state.compensates})`
-    : name
+    ? `${aliasOf("signal", name)} (for ${state.compensates})`
+    : aliasOf("signal", name)
 
 /**
  * Called when a coroutine comes to a race. Returns the stored winner, or `None` if Effect must run the sides of the
@@ -152,7 +152,7 @@ export const signalItself = Effect.fnUntraced(function* (
 /** The latest time that a `Date` can have, in milliseconds. */
 const endOfTime = 8.64e15
 
-/** Records when a durable sleep ends, unless the journal has that time already. */
+/** Notes when a durable sleep ends, unless the journal has that time already. It is stored once the sleep may begin. */
 export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, clock: DurableClock.DurableClock) {
   const name = storedNameOf(run, clock.deferred.name)
   // A transaction can't sleep durably. `deferredResult`, which Effect calls next, refuses that.
@@ -162,5 +162,5 @@ export const scheduleClock = Effect.fnUntraced(function* (run: WorkflowRun, cloc
   const value = Math.min(Math.ceil(at + Duration.toMillis(clock.duration)), endOfTime)
   if (run.journal.has("clock", name)) return
   const failed = isBackoff(labelOf("signal", name)) && run.failures.latestOf(run.coroutineOf(yield* Effect.fiber))
-  run.journal.put("clock", name, { at, value, ...(failed && { failed }) }, "later")
+  run.unclaimed.newClocks.set(name, { at, value, ...(failed && { failed }) })
 })

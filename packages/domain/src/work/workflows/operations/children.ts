@@ -15,8 +15,9 @@ import * as DurableDeferred from "effect/workflow/DurableDeferred"
 import { isInTransaction } from "../../../stm/run/runTransaction.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { WorkflowSkipped } from "../results.ts"
+import { interruptedChild } from "../run/defects.ts"
 import type { Work } from "../run/Wait.ts"
-import { asEngine, CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { asEngine, CurrentStep, endDryRun, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { childSignal, labelOf, prefixes, type Ref } from "../stored/entries.ts"
 import { now, type OtherPayload, together } from "../stored/Executions.ts"
 import type { Item } from "../stored/items.ts"
@@ -109,9 +110,9 @@ export const startChild = Effect.fnUntraced(function* (
       return yield* run.abandon(Cause.fail(new Error(text)))
     }
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
-    run.renames.noteStart(kind, name, run.coroutineOf(yield* Effect.fiber))
+    run.unclaimed.noteStart(kind, name, run.coroutineOf(yield* Effect.fiber))
     if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
-      yield* asEngine(Tx.transact(start), run.shared).pipe(
+      yield* Effect.andThen(endDryRun, asEngine(Tx.transact(start), run.shared)).pipe(
         Effect.catchTag(refusals, (error) => Effect.die(new Error(run.halt(noteRefusal(run, child, error))))),
         Effect.orDie
       )
@@ -131,10 +132,9 @@ export const awaitChild = Effect.fnUntraced(function* (
   const work = workOf(run, child, startOwned(run, child, payload, mayOutlive ? false : undefined))
   const exit = yield* run.outcome({ kind: "signal", name: childSignal(child), work }, schemas)
   const fullKey = run.journal.get("signal", childSignal(child))?.value.fullKey
-  if (fullKey !== undefined) return yield* Effect.die(new WorkflowSkipped(child, fullKey))
-  // As in Effect's engines, the interrupt of a child is a defect of its parent.
+  if (fullKey !== undefined) return yield* run.failures.received(Exit.die(new WorkflowSkipped(child, fullKey)))
   const isInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
-  return yield* isInterrupted ? Effect.die(`${child[0]}.execute: execution "${child[1]}" was interrupted`) : exit
+  return yield* isInterrupted ? Effect.die(interruptedChild(child)) : exit
 })
 
 /**
@@ -148,7 +148,7 @@ export const awaitChild = Effect.fnUntraced(function* (
 export const takeOverItem = Effect.fnUntraced(function* (run: WorkflowRun, item: Item) {
   if (!item.name.startsWith(prefixes.item) || item.store.engine !== run.shared.store.engine) return false
   const [awaited, attempt] = [`${item.name}/${item.id}`, yield* Activity.CurrentAttempt]
-  const name = attempt === 1 ? awaited : `${awaited}-${attempt}`
+  const name = run.aliasOf("signal", awaited) + (attempt === 1 ? "" : `-${attempt}`)
   const start = Effect.gen(function* () {
     const [workflowName, executionId] = run.ref
     const token = new DurableDeferred.TokenParsed({ workflowName, executionId, deferredName: name }).asToken

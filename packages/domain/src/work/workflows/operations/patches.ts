@@ -8,7 +8,7 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import type { WorkflowRun } from "../run/WorkflowRun.ts"
 import { isWork, labelOf, splitLabel } from "../stored/entries.ts"
-import { waitKinds } from "../stored/WaitNames.ts"
+import { waitKinds } from "../stored/givenNames.ts"
 
 /** What follows a new step. */
 export interface Next {

@@ -49,6 +49,18 @@ export const Transact: Context.Reference<Transactor | undefined> = Context.Refer
   { defaultValue: () => undefined }
 )
 
+/**
+ * Says that a step may ask for other nested steps, sleeps, signals or children when it restarts, as one that charges
+ * whatever is still unpaid. Write `activity.annotate(WeftWorkflow.Nondeterministic, true)`.
+ *
+ * Without it, such a step looks like changed code, and stalls its execution. With it, Weft can't notice a rename directly
+ * inside that step, so the renamed work would run again.
+ */
+export const Nondeterministic: Context.Reference<boolean> = Context.Reference<boolean>(
+  "@weft/domain/WeftWorkflow/Nondeterministic",
+  { defaultValue: () => false }
+)
+
 /** A step that has begun. */
 interface Step {
   readonly run: WorkflowRun
@@ -245,7 +257,8 @@ export const runStep = Effect.fnUntraced(function* (run: WorkflowRun, activity: 
     return new Workflow.Complete({
       exit: yield* Effect.exit(runInsideTransaction(run, activity, attempt, transactorOf(activity)))
     })
-  const name = storedNameOf(run, activity.name, attempt)
+  const name = storedNameOf(run, run.aliasOf("step", activity.name), attempt)
+  if (Context.get(activity.annotations, Nondeterministic)) run.unclaimed.nondeterministic.add(labelOf("step", name))
   // Effect makes an activity of a short sleep. Inside a step it needs no entry, and so no name of its own.
   if (isTimer(activity.name) && Context.get(context, CurrentStep) !== undefined) {
     yield* run.patches.admit(labelOf("step", name))

@@ -46,8 +46,11 @@ export interface Race {
   mustReplay: boolean
 }
 
-/** Why a coroutine is interrupted: it has `lost` a race, or another coroutine has `failed`. */
-export type Interruption = "lost" | "failed"
+/**
+ * Why a coroutine is interrupted: it has `lost` a race, or another coroutine has `failed`, or has `died` with a defect
+ * that must undo nothing (`defects.ts`).
+ */
+export type Interruption = "lost" | "failed" | "died"
 
 export class Coroutine {
   readonly fiber: AnyFiber
@@ -68,8 +71,6 @@ export class Coroutine {
   deferred: { readonly reason: Interruption; readonly interrupt: () => void } | undefined
   /** Whether the fiber is one side of any of Effect's races, or of a timeout. */
   isSideOfRace = false
-  /** Inside a step that has restarted: the latest position in the history that the coroutine is past (`Renames.ts`). */
-  passed: number
 
   constructor(
     fiber: AnyFiber,
@@ -83,7 +84,6 @@ export class Coroutine {
     this.step = step
     this.outerCompensations = outer
     this.signals = new ReceivedSignals((parent ?? step?.coroutine)?.signals)
-    this.passed = (parent ?? step?.coroutine)?.passed ?? -1
     this.race = parent?.nextRace ?? parent?.race
     if (parent !== undefined) parent.nextRace = undefined
   }

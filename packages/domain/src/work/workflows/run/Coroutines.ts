@@ -14,13 +14,13 @@ import * as Fiber from "effect/Fiber"
 import * as Supervisor from "effect/Supervisor"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
 import { type AnyFiber, interceptInterruptions } from "../../../stm/interop/fibers.ts"
-import { labelIn } from "../stored/entries.ts"
 import { Coroutine, type Compensation, type Interruption, type OuterStep } from "./Coroutine.ts"
 
 interface Listener {
   readonly changed: () => void
   readonly started: (coroutine: Coroutine) => void
   readonly ended: (coroutine: Coroutine) => void
+  readonly reasonAfter: (exit: AnyExit) => Interruption
   readonly compensationsAround: (coroutine: Coroutine) => ReadonlyArray<Compensation>
   /** A coroutine has begun to wait for the end of others. */
   readonly joins: (coroutine: Coroutine, others: ReadonlyArray<Coroutine>) => void
@@ -81,11 +81,6 @@ export class Coroutines implements Supervisor.Supervisor {
   get isQuiet(): boolean {
     for (const coroutine of this.running) if (mustAwaitBlock(coroutine)) return false
     return true
-  }
-
-  /** Returns the coroutines inside the step with this label, also those of its nested steps. */
-  inside(label: string): ReadonlyArray<Coroutine> {
-    return [...this.all.values()].filter(({ path }) => path.map(labelIn).includes(label))
   }
 
   /** Returns the absent coroutines of a step, or of the function. */
@@ -159,7 +154,7 @@ export class Coroutines implements Supervisor.Supervisor {
     coroutine.signals.copyToOuter()
     this.listener.ended(coroutine)
     const wasInterrupted = Exit.isFailure(exit) && Cause.hasInterruptsOnly(exit.cause)
-    if (!wasInterrupted) this.reason = Exit.isFailure(exit) ? "failed" : "lost"
+    if (!wasInterrupted) this.reason = this.listener.reasonAfter(exit)
     if (wasInterrupted) this.listener.orphaned(coroutine.children)
     else coroutine.parent?.children.push(...coroutine.children)
     if (mustAwaitBlock(coroutine) || coroutine.parent === undefined) this.listener.changed()

@@ -8,7 +8,8 @@
  * A *resume* is an operator's request to continue an execution that has failed. A `Repair` tells it which stored
  * failures to `forget`, so that their steps run again, and which other `choices` the operator has.
  */
-import type * as Cause from "effect/Cause"
+import * as Cause from "effect/Cause"
+import * as Exit from "effect/Exit"
 import * as Predicate from "effect/Predicate"
 import { choiceOf, isTimer, isWork, splitLabel, type Path, prefixes, type Repair } from "../stored/entries.ts"
 import type { Coroutine, OuterStep } from "./Coroutine.ts"
@@ -61,8 +62,20 @@ const mayReactTo = (failed: Failed, step: OuterStep | undefined): boolean =>
 export class Failures {
   /** The failures, by the names that operators use for them. The latest comes last. */
   private readonly all = new Map<string, Failed>()
+  private readonly receivedErrors = new Set<unknown>()
   /** Whether any work has failed so far, even if the function has handled that. */
   hasAny = false
+
+  /** Notes an outcome that the code receives from the journal, and returns it. */
+  received<E extends Exit.Exit<unknown, unknown>>(exit: E): E {
+    if (Exit.isFailure(exit)) for (const error of errorsOf(exit.cause)) this.receivedErrors.add(error)
+    return exit
+  }
+
+  /** Whether a defect is the error of a step, a child, an item or a signal, or wraps one. A replay would repeat it. */
+  isOfOutcome(defect: unknown): boolean {
+    return !contentsOf(Cause.die(defect)).isDisjointFrom(this.receivedErrors)
+  }
 
   /** Records a failure. If it is of a step or a race, `inner` is the `Repair` for the failures inside. */
   add(label: string, coroutine: Coroutine, cause: Cause.Cause<unknown>, inner?: Repair): void {

@@ -16,6 +16,8 @@ export class OwnedWork {
   private readonly run: RunState
   /** For each child, how many living coroutines have started it without waiting. */
   private readonly holders = new Map<string, number>()
+  /** The work whose waits a defect has interrupted. It runs on, because a child that stops undoes its steps. */
+  private readonly spared = new Set<string>()
   private readonly releasedByFailure = new Set<string>()
   /**
    * The items that coroutines have offered to a `DurableQueue`, keyed by the name of the signal that brings each item's
@@ -96,8 +98,15 @@ export class OwnedWork {
 
   release(name: string, reason?: Interruption): void {
     if (this.stateOf(name) !== "running" || this.isNeeded(name)) return
+    if (reason === "died") return void this.spared.add(name)
     this.set(name, "released")
     if (reason === "failed") this.releasedByFailure.add(name)
+  }
+
+  /** Releases the spared work. Called when the execution suspends or ends, which shows that the defect was caught. */
+  releaseSpared(): void {
+    for (const name of this.spared) this.release(name)
+    this.spared.clear()
   }
 
   releaseAll(names: ReadonlyArray<string> = this.namesIn("running")): void {

@@ -17,14 +17,15 @@ import { isWork, labelIn, labelOf, splitLabel, type Stored, type TakenPatch, typ
 import { startedSteps } from "../stored/progress.ts"
 import { commandOf } from "../stored/resume.ts"
 import { describe } from "../stored/timeline.ts"
-import { waitKinds, waitNameOf, WaitNames } from "../stored/WaitNames.ts"
+import { waitKinds, waitNameOf } from "../stored/givenNames.ts"
+import { WaitNames } from "../stored/WaitNames.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import { MisplacedPatches } from "./MisplacedPatches.ts"
 import type { RunState } from "./RunState.ts"
 
 interface Run extends RunState {
   coroutineOf(fiber: AnyFiber): Coroutine
-  noteReached(fiber: AnyFiber, label: string): void
+  readonly unclaimed: { noteReached(label: string): void }
   abandon(cause: Cause.Cause<unknown>): Effect.Effect<never>
 }
 
@@ -37,8 +38,8 @@ const reachedBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray
   if (kind === "clock" || kind === "owned" || kind === "detached") return [signal]
   // The entry of a signal from outside only shows its arrival.
   if (kind === "signal") return isWork(signal) ? [signal] : []
-  if (kind === "awaited") return [name]
-  // The cast is right, because the kind of an entry says what it has.
+  // The casts are right, because the kind of an entry says what it has.
+  if (kind === "awaited") return [name, (value as Values["awaited"])?.renamedTo ?? name]
   const events = kind === "events" ? (value as Values["events"]) : []
   return events.flatMap(([how, path]) => (how === "reset" ? path : path.map(labelIn)))
 }
@@ -46,10 +47,7 @@ const reachedBy = ([[, , kind, name], { value }]: Stored[number]): ReadonlyArray
 /**
  * Returns the labels that `patched` counts as started: steps that may have taken effect, and waits that were reached.
  */
-export const startedBy = (entries: Stored): ReadonlyArray<string> => [
-  ...startedSteps(entries),
-  ...entries.flatMap(reachedBy)
-]
+const startedBy = (entries: Stored): ReadonlyArray<string> => [...startedSteps(entries), ...entries.flatMap(reachedBy)]
 
 /**
  * The maximum number of patch names that a worker remembers. Names may contain data, so there may be any number of
@@ -111,7 +109,7 @@ export class Patches {
   admit(label: string): Effect.Effect<void> {
     const reach = Effect.withFiber((fiber) => {
       this.reached.add(label)
-      this.run.noteReached(fiber, label)
+      this.run.unclaimed.noteReached(label)
       this.misplaced.noteReached(fiber, label)
       return this.misplaced.hasSuspect(fiber) && !this.started.hasLabel(label)
         ? this.refuseMisplaced(fiber)

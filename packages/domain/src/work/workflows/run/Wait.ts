@@ -93,6 +93,10 @@ export interface Wait extends Request, OuterStep {
 /** Whether its coroutine will not continue, so that the wait must start nothing new. */
 export const isCancelled = (wait: Wait): boolean => wait.interruption !== undefined || wait.coroutine.isDoomed
 
+/** Whether a defect in another coroutine interrupts the one of this wait, at once or after its compensation. */
+export const hasMetDefect = ({ coroutine, interruption }: Wait): boolean =>
+  (interruption ?? coroutine.ancestry.find(({ deferred }) => deferred)?.deferred!.reason) === "died"
+
 /** Whether the wait has lost a race, so that its step need not finish. */
 export const hasLostRace = ({ interruption, isShielded }: Wait): boolean => interruption === "lost" && !isShielded
 

@@ -30,22 +30,24 @@ import type { Journal } from "../stored/Journal.ts"
 import { keepingDefaults } from "../stored/keptDefaults.ts"
 import { decodeExit, type Schemas, stalls } from "../stored/outcomes.ts"
 import { isUnfinished, progressOf, unknownStep } from "../stored/progress.ts"
+import { aliasesIn } from "../stored/release.ts"
 import { describe } from "../stored/timeline.ts"
-import { type Coroutine, onRun } from "./Coroutine.ts"
+import { type Coroutine, type Interruption, onRun } from "./Coroutine.ts"
 import { Coroutines } from "./Coroutines.ts"
 import { CompensationLog } from "./CompensationLog.ts"
+import { uncapturedDefects } from "./defects.ts"
 import { Failures } from "./Failures.ts"
 import { History, idOf } from "./History.ts"
-import type { NestedWork } from "./NestedWork.ts"
 import { OwnedWork } from "./OwnedWork.ts"
 import { Patches } from "./Patches.ts"
-import { Renames } from "./Renames.ts"
 import { ReplayedValues } from "./ReplayedValues.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
+import { UnclaimedWork } from "./UnclaimedWork.ts"
 import {
   compensationInside,
   type HeadStart,
+  hasMetDefect,
   isCancelled,
   isPlainStep,
   type Request,
@@ -63,9 +65,12 @@ export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/Wef
   defaultValue: () => undefined
 })
 
+/** Ends a dry run that would have to change something. */
+export const endOfDryRun = Symbol.for("@weft/domain/WeftWorkflow/endOfDryRun")
+
 /** Ends the current run if it is a dry run. Call this before the function changes another execution. */
 export const endDryRun: Effect.Effect<void> = CurrentRun.use((run) =>
-  run?.isDry ? run.abandon(Cause.fail("The dry run reached new work")) : Effect.void
+  run?.isDry ? run.abandon(Cause.fail(endOfDryRun)) : Effect.void
 )
 
 /**
@@ -91,7 +96,6 @@ export interface Worker {
   readonly workflow: Workflow.Any
   /** The names with which its code has called `patched`. */
   readonly knownPatches: Set<string>
-  readonly nestedWork: NestedWork
 }
 
 export class WorkflowRun implements RunState {
@@ -109,13 +113,15 @@ export class WorkflowRun implements RunState {
   hasSlot = true
   /** Whether the run has suspended although it had more to do. The next run is then due immediately. */
   hasLeftEarly = false
-  /** Whether the run only replays, and starts and stores nothing (`bypassedPatches.ts`). */
+  /** Whether the run only replays, and starts and stores nothing (`runDry` of `phases.ts`). */
   isDry = false
   readonly history: History
   readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)
   readonly compensationLog: CompensationLog = new CompensationLog(this)
-  readonly renames: Renames
+  readonly unclaimed: UnclaimedWork = new UnclaimedWork(this)
+  /** Returns the name under which the journal has some work, which differs if an operator has renamed it. */
+  readonly aliasOf: ReturnType<typeof aliasesIn>
   readonly failures = new Failures()
   readonly owned: OwnedWork = new OwnedWork(this)
   readonly values: ReplayedValues = new ReplayedValues(this)
@@ -123,6 +129,7 @@ export class WorkflowRun implements RunState {
     changed: () => this.changed(),
     started: (coroutine) => this.values.noteStart(coroutine),
     ended: (coroutine) => this.values.noteEnd(coroutine),
+    reasonAfter: (exit) => this.reasonAfter(exit),
     compensationsAround: (coroutine) => this.compensationLog.around(coroutine),
     joins: (coroutine, others) => this.checkJoin(coroutine, others),
     orphaned: (children) => this.owned.orphan(children)
@@ -155,7 +162,7 @@ export class WorkflowRun implements RunState {
   private sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
-    { knownPatches, nestedWork, shared, workflow }: Worker,
+    { knownPatches, shared, workflow }: Worker,
     job: WorkflowRun["job"],
     journal: Journal,
     stopped: Latch.Latch,
@@ -169,7 +176,7 @@ export class WorkflowRun implements RunState {
     this.journal = journal
     this.history = new History(journal.events)
     this.patches = new Patches(this, knownPatches)
-    this.renames = new Renames(this, nestedWork)
+    this.aliasOf = aliasesIn(journal)
     this.state = {
       _tag: journal.has("compensating") ? "collecting" : journal.has("interrupt") ? "stopping" : "running"
     }
@@ -312,12 +319,6 @@ export class WorkflowRun implements RunState {
     return this.coroutines.of(fiber, fiber.getRef(CurrentStep))
   }
 
-  /** Called when a fiber comes to a wait or a race. */
-  noteReached(fiber: AnyFiber, label: string): void {
-    const step = fiber.getRef(CurrentStep)
-    if (step !== undefined) this.renames.noteNested(step.label, label)
-  }
-
   /** Blocks until the run delivers the entry. If the coroutine is interrupted, blocks until the run drops the wait. */
   ask(request: Request, path?: Path): Effect.Effect<Entry> {
     return Effect.withFiber((fiber) => {
@@ -424,6 +425,7 @@ export class WorkflowRun implements RunState {
     this.compensationLog.asked(wait)
     if (coroutine.step !== undefined) coroutine.step.innerWaits++
     this.noteCompensationWork(label)
+    if (work === undefined && fault === undefined) this.unclaimed.beginWaits([wait])
     this.changed()
     return wait
   }
@@ -454,9 +456,10 @@ export class WorkflowRun implements RunState {
    * defect of the workflow, and Effect would run the compensations.
    */
   decode(label: string, schemas: Schemas, { value }: Entry): Effect.Effect<Exit.Exit<any, any>> {
-    return Effect.catch(decodeExit(schemas, value, keepingDefaults(this, label)), (error) =>
-      this.abandon(Cause.fail(this.unreadable(describe(label), error)))
-    )
+    return Effect.matchEffect(decodeExit(schemas, value, keepingDefaults(this, label)), {
+      onSuccess: (exit) => Effect.succeed(this.failures.received(exit)),
+      onFailure: (error) => this.abandon(Cause.fail(this.unreadable(describe(label), error)))
+    })
   }
 
   unreadable(what: string, { message }: { readonly message: string }): Error {
@@ -477,6 +480,7 @@ export class WorkflowRun implements RunState {
 
   private remove(wait: Wait, headStart: HeadStart | undefined): void {
     this.waits.delete(wait.id)
+    this.unclaimed.held.delete(wait)
     // A replay does not run the code inside a finished step or race. So the coroutine learns from the history which
     // signals that code has received.
     for (const label of this.history.deliveredInside(wait.id))
@@ -504,7 +508,6 @@ export class WorkflowRun implements RunState {
     const urgency = isAfterCancel || this.hasRivals ? "beforeWork" : needsEvent ? "later" : "never"
     this.noteEvent(isAfterCancel ? "deliveredAfterCancel" : "delivered", path, isLogged ? urgency : "never")
     this.history.noteDelivered(label)
-    if (coroutine.step !== undefined) this.renames.notePassed(wait)
     this.remove(wait, isTimer(name) ? undefined : headStart)
     if (!isWork(label)) coroutine.signals.add(label, wait.attempt)
     if (!isFailure(entry)) for (const { labels } of compensations) labels.add(label)
@@ -556,15 +559,18 @@ export class WorkflowRun implements RunState {
    */
   drop(wait: Wait, isLogged: boolean): void {
     const isNew = this.history.eventOf(wait.id) === undefined
-    this.noteEvent("cancelled", wait.path, isLogged ? "beforeWork" : "never")
+    const reason = hasMetDefect(wait) ? "died" : wait.interruption
+    // Work that is spared may still succeed. A replay must then deliver that, to register its compensation.
+    const isSpared = reason === "died" && wait.interruption === undefined && wait.work?._tag === "outside"
+    this.noteEvent("cancelled", wait.path, isLogged && !isSpared ? "beforeWork" : "never")
     this.remove(wait, this.lastEvent.headStart)
     if (wait.kind === "step" || isTimer(wait.name)) this.uses.set(wait.label, 0)
     // If this run has started the step, it has called `giveUp` when the step ended. A refused step has never started.
     const isInDoubt = wait.mayHaveRun && wait.fiber === undefined && wait.state._tag === "idle"
     if (isNew && (isInDoubt || isUnfinished(this.journal, wait.name))) this.giveUp(wait)
-    if (isNew && wait.work?._tag === "outside") this.owned.release(wait.name, wait.interruption)
+    if ((isNew || reason === "died") && wait.work?._tag === "outside") this.owned.release(wait.name, reason)
     const entry = this.journal.get(wait.kind, wait.name)
-    for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, wait.interruption)
+    for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, reason)
     // This step has failed, but the function never sees that, because another failure has interrupted its coroutine. A
     // resume that repeats that other failure must repeat this step, too.
     if (wait.kind === "step" && entry && isFailure(entry) && wait.interruption !== "lost")
@@ -577,12 +583,18 @@ export class WorkflowRun implements RunState {
     this.coroutines.interrupt(wait.coroutine)
   }
 
+  /** Returns why the end of one fiber interrupts others. */
+  reasonAfter(exit: AnyExit): Interruption {
+    if (Exit.isSuccess(exit)) return "lost"
+    const mayGoOn = this.state._tag === "running" && uncapturedDefects(this.instance.workflow, exit.cause).length > 0
+    return mayGoOn ? "died" : "failed"
+  }
+
   /** Starts the function or a finalizer. */
   fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Coroutine {
     // When this fiber ends, Effect interrupts its forks before it notifies the supervisor of the end. So the reason for
     // these interruptions is set here, in time.
-    const noteEnd = (exit: AnyExit) =>
-      Effect.sync(() => void (this.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"))
+    const noteEnd = (exit: AnyExit) => Effect.sync(() => void (this.coroutines.reason = this.reasonAfter(exit)))
     return this.coroutines.fork<R>(Effect.scoped(Effect.onExit(self, noteEnd)), context)
   }
 

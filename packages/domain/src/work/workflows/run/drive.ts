@@ -12,16 +12,17 @@ import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { LendSlot } from "../../jobs/worker/LentSlots.ts"
-import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { tracked } from "../../../data/leases/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
-import { describe, listOf } from "../stored/timeline.ts"
+import { describe } from "../stored/timeline.ts"
+import { wakesByItself } from "./Coroutine.ts"
 import type { Decision } from "./decisions/Decision.ts"
 import { decide } from "./decisions/decide.ts"
 import { interruptPath } from "./decisions/replay.ts"
 import { isPinned, mayBeBehind } from "./decisions/waitOrSuspend.ts"
 import { awaitedLabels, unfinishedSteps } from "./decisions/waitStatus.ts"
+import { lacksCompensations, stallAt } from "./stalls.ts"
 import { hasFault, isCancelled, isPlainStep, type Wait } from "./Wait.ts"
 import { asEngine, type WorkflowRun } from "./WorkflowRun.ts"
 
@@ -33,33 +34,22 @@ type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
  */
 const watchAfterMillis = 1_000
 
-/** A dry run (a replay that starts and stores nothing) waits this many milliseconds for a promise in the function. */
-const maxDryWaitMillis = 1_000
+/** A dry run waits this many milliseconds for a promise in the function. */
+const maxDryWaitMillis = 5_000
 
-/** The decisions that neither start work nor use the store. */
-const replayDecisions = new Set<Decision["_tag"]>([
+/** The decisions that a dry run carries out, because they neither start work nor use the store. */
+const dryDecisions = new Set<Decision["_tag"]>([
   "deliver",
   "drop",
+  "skip",
   "discardEvent",
   "skipEvents",
-  "interruptCoroutine"
+  "interruptCoroutine",
+  "interruptFunction",
+  "release",
+  "releaseAll",
+  "stallAtNew"
 ])
-
-/** The error of a run whose code lacks compensations. Its job is retried, so a rollback fixes it. */
-export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
-  new Error(
-    `${run.label} has stalled, because it must undo ${listOf(run.compensationLog.missing)}, and this code does not reach that compensation. ${instead}. Nothing is lost. Roll back, or deploy code that takes the old path for this execution. If no code has all its compensations, undo it by hand, and interrupt it by force`,
-    cause === undefined ? undefined : { cause }
-  )
-
-const otherPathHint =
-  ". If the code is unchanged, the step around it has restarted in another process, and taken another path. Use added, and move what decides the path into a nested step"
-
-/** The error of a run that holds back a wait. It leaves the job to workers with other code. */
-const mayBeRenamed = (run: WorkflowRun, wait: Wait): Error =>
-  new UnreadableWork(
-    `${run.label} has stalled, because ${describe(wait.label)} is new to it, and this code has not reached ${listOf(run.renames.oldNamesOf(wait))}. Nothing was repeated or undone. Roll back, or mark the change. For a rename, use only WeftWorkflow.patched, with the old step in the other branch: the other markers would run it again. For a removal, call WeftWorkflow.removed where the step was. For an insertion, use patched or added${wait.coroutine.step === undefined ? "" : otherPathHint}`
-  )
 
 /**
  * Returns a failure if the journal would exceed its limits with `added` more entries. The limits apply only in the
@@ -91,8 +81,7 @@ const start = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Action | undefined
   const { compensationLog, journal, storage } = run
   for (const wait of waits) {
     compensationLog.open(wait)
-    run.renames.noteOffPath(wait)
-    run.renames.noteStart(wait.kind, wait.name, wait.coroutine)
+    run.unclaimed.noteStart(wait.kind, wait.name, wait.coroutine)
     // The entry `started` lets a later run know that a plain step may have taken effect before a crash. It costs an
     // extra commit, so it is written only if the execution has something to compensate.
     const mustMark = isPlainStep(wait) && run.state._tag !== "finalizing" && compensationLog.hasWork
@@ -130,8 +119,10 @@ const noteOverdueWork = (run: WorkflowRun): void => {
  * Stores which signals, races and waits for data have begun. After a later deploy, `patched` may need to know
  * (`Patches.ts`).
  */
-export const noteAwaited = ({ journal, nowMillis: at, waits }: WorkflowRun): void => {
-  for (const { label, name, path, state, work } of waits.values()) {
+export const noteAwaited = ({ journal, nowMillis: at, unclaimed, waits }: WorkflowRun): void => {
+  for (const wait of waits.values()) {
+    if (unclaimed.held.has(wait)) continue
+    const { label, name, path, state, work } = wait
     const own = (work === undefined && !isTimer(name)) || state._tag === "waitsForData" ? [label] : []
     for (const each of [...path.slice(0, -1).map(labelIn), ...own])
       if (!journal.has("awaited", each)) journal.put("awaited", each, { at, value: null }, "later")
@@ -170,6 +161,7 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
  */
 const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
+  run.owned.releaseSpared()
   noteOverdueWork(run)
   noteAwaited(run)
   const announcement = storage.announceSleep({ untilMillis, waitsFor: awaitedLabels(run) })
@@ -187,6 +179,11 @@ const interruptFunction = (run: WorkflowRun): void => {
   if (run.state._tag !== "collecting") run.state = { _tag: "unwinding" }
   run.coroutines.reason = "failed"
   for (const { fiber, step } of run.coroutines.roots) if (step === undefined) fiber.interruptUnsafe()
+}
+
+const stopsEarly = (run: WorkflowRun) => {
+  const [first] = run.waits.values()
+  return Effect.fail(lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`))
 }
 
 const applyDecision = (run: WorkflowRun, fiber: AnyFiber, decision: Decision): Action | void => {
@@ -222,17 +219,15 @@ const applyDecision = (run: WorkflowRun, fiber: AnyFiber, decision: Decision): A
       return wait(run, fiber, decision.untilMillis)
     case "lend":
       return checkJournalLimits(run, 0) ?? lend(run, fiber, decision.untilMillis)
-    case "stall": {
-      const [first] = run.waits.values()
-      const error = lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`)
-      return Effect.andThen(run.storage.save(), Effect.fail(error))
-    }
-    case "stallAtRename":
-      return Effect.fail(mayBeRenamed(run, decision.wait))
+    case "stall":
+      return Effect.andThen(run.storage.save(), stopsEarly(run))
+    case "stallAtNew":
+      return stallAt(run, run.unclaimed.holding(decision.wait), decision.wait)
     case "suspend":
     case "handOver":
       // Stop the released children and items first. Only that commit tells whether they end immediately, or the
       // execution must wait for their outcomes.
+      if (decision._tag === "suspend") run.owned.releaseSpared()
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
       run.hasLeftEarly = decision._tag === "handOver"
       return checkJournalLimits(run, 0) ?? suspend(run)
@@ -257,18 +252,32 @@ const warnOfRepeatedStep = (run: WorkflowRun): Action => {
 }
 
 /**
- * Like `drive`, for a dry run. It repeats the stored outcomes, and returns at the first decision that would do more.
+ * Like `drive`, for a dry run. It repeats the stored outcomes, and returns `false` at the first decision that would do
+ * more. The run stays open then, so that the caller can see how far it has got.
  */
-export const driveDry = Effect.fnUntraced(function* (run: WorkflowRun) {
+const driveDry = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {
   const fiber = yield* Effect.fiber
-  while (run.state._tag !== "closed" && run.coroutines.roots.length > 0) {
+  while (true) {
     run.storage.knownMillis = run.nowMillis = Math.max(run.nowMillis, yield* now)
-    const decision = run.coroutines.isQuiet ? decide(run) : undefined
-    if (decision !== undefined && replayDecisions.has(decision._tag))
-      yield* applyDecision(run, fiber, decision) ?? Effect.void
-    else if (decision !== undefined && run.coroutines.absent().length === 0) return
-    else if (run.nowMillis >= run.lastEventMillis + maxDryWaitMillis) return
-    else yield* run.nextChange(fiber, maxDryWaitMillis)
+    const { coroutines, instance, state } = run
+    if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
+    let untilMillis = Infinity
+    if (coroutines.isQuiet) {
+      if (instance.suspended || isDone()) return !instance.suspended
+      run.unclaimed.beginWaits()
+      const decision = decide(run)
+      if (decision._tag === "stall") return yield* stopsEarly(run)
+      if (dryDecisions.has(decision._tag)) {
+        yield* applyDecision(run, fiber, decision) ?? Effect.void
+        continue
+      }
+      if (coroutines.absent().length === 0) return false
+      if (decision._tag === "wait") untilMillis = decision.untilMillis
+      else if (!coroutines.absent().some(wakesByItself)) return false
+    }
+    const lastMillis = run.lastEventMillis + maxDryWaitMillis
+    if (run.nowMillis >= lastMillis) return false
+    yield* run.nextChange(fiber, Math.min(untilMillis, lastMillis) - run.nowMillis)
   }
 })
 
@@ -276,6 +285,7 @@ export const driveDry = Effect.fnUntraced(function* (run: WorkflowRun) {
  * Carries out decisions until `isDone`, and returns `true`. Returns `false` if the run can only wait, and has closed.
  */
 export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {
+  if (run.isDry) return yield* driveDry(run, isDone)
   const fiber = yield* Effect.fiber
   while (true) {
     run.nowMillis = Math.max(run.nowMillis, yield* now)
@@ -288,6 +298,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") yield* suspend(run)
     else if (isDone()) return true
     else {
+      run.unclaimed.beginWaits()
       const action = applyDecision(run, fiber, decide(run))
       if (action !== undefined) yield* action
     }

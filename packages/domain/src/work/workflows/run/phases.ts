@@ -29,7 +29,9 @@ import type { Coroutine } from "./Coroutine.ts"
 import type { Probe } from "./DataWaits.ts"
 import { progressedAfterInterrupt } from "./decisions/delivery.ts"
 import { awaitedBackoffs, awaitedLabels, dueOf, faultToReport, waitsOnlyForOwnWork } from "./decisions/waitStatus.ts"
-import { drive, driveDry, lacksCompensations, noteAwaited } from "./drive.ts"
+import { capturesDefects, uncapturedDefects } from "./defects.ts"
+import { drive, noteAwaited } from "./drive.ts"
+import { hasThrown, lacksCompensations, stallAt } from "./stalls.ts"
 import { storeStartedSteps } from "./startedSteps.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
@@ -121,7 +123,7 @@ const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Corouti
   const exit = fiber.pollUnsafe()!
   if (Exit.isFailure(exit) && run.stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
   if (run.waits.size === 0) return exit
-  run.coroutines.reason = Exit.isFailure(exit) ? "failed" : "lost"
+  run.coroutines.reason = run.reasonAfter(exit)
   const forks = [...run.waits.values()].flatMap(({ coroutine }) => (coroutine.step ? [] : coroutine.ancestry.reverse()))
   for (const coroutine of forks) coroutine.fiber.interruptUnsafe()
   return (yield* drive(run, () => run.waits.size === 0)) ? exit : undefined
@@ -139,9 +141,13 @@ const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit
   if (journal.has("interrupt", "unsafe")) return Exit.interrupt()
   if (Exit.isSuccess(exit)) return progressedAfterInterrupt(run) ? Exit.interrupt() : exit
   const halted = haltedBy(run, exit.cause, false)
-  const halts = !isInterruption(exit) && Context.get(annotations, Workflow.SuspendOnFailure)
+  const defects = uncapturedDefects(instance.workflow, exit.cause)
+  const own = defects.filter((defect) => !run.failures.isOfOutcome(defect))
+  // No deploy removes a defect that is stored in an outcome. Only a resume repeats that work.
+  const needsResume = defects.length > 0 && own.length === 0 && capturesDefects(instance.workflow) === undefined
+  const halts = !isInterruption(exit) && (needsResume || Context.get(annotations, Workflow.SuspendOnFailure))
   // `escapes`: the failure does not become the execution's result, so the job fails and is retried.
-  const escapes = isInterruption(exit) || (Exit.hasDies(exit) && !Context.get(annotations, Workflow.CaptureDefects))
+  const escapes = isInterruption(exit) || defects.length > 0
   if (halts || (journal.has("parents") && (!escapes || journal.has("interrupt")))) {
     const value = { forget: halted.forget, choices: journal.has("interrupt") ? {} : halted.choices }
     journal.put("repair", "", { at: run.nowMillis, value }, "later")
@@ -149,7 +155,8 @@ const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit
   // An execution that was interrupted must end, instead of waiting for a resume or being retried.
   if ((halts || escapes) && journal.has("interrupt")) return Exit.interrupt()
   if (halts) return halted
-  if (escapes) return yield* Effect.failCause(withFramesOf(exit.cause, Cause.die(Cause.squash(exit.cause))))
+  const escaped = defects.length > 0 ? hasThrown(run, [...own, ...defects][0]) : Cause.squash(exit.cause)
+  if (escapes) return yield* Effect.failCause(withFramesOf(exit.cause, Cause.die(escaped)))
   return Exit.failCause(Cause.fromReasons(exit.cause.reasons.filter((reason) => !Cause.isInterruptReason(reason))))
 })
 
@@ -252,16 +259,52 @@ const releaseResources = (run: WorkflowRun, finalizers: ReadonlyArray<Finalizer>
     )
   })
 
-/** Replays the function only to see which patches it calls (`bypassedPatches.ts`). */
+/**
+ * Runs the function, and returns the exit that the execution will have, or why it pauses. `onExit` gets the function's
+ * own exit. Fails if the execution stalls.
+ */
+const runFunction = Effect.fnUntraced(function* <R>(
+  run: WorkflowRun,
+  body: Effect.Effect<unknown, unknown, R>,
+  context: Context.Context<R>,
+  onExit?: (exit: AnyExit | undefined) => void
+) {
+  const { compensationLog, journal } = run
+  const exit = yield* exitOf(run, run.fork(body, context))
+  onExit?.(exit)
+  const pause = exit === undefined && !journal.has("compensating") ? pauseOf(run, false) : undefined
+  // A dry run may have stopped before it has reached what a patch names.
+  const isCutShort = run.hasLeftEarly || (run.isDry && exit === undefined && run.state._tag !== "closed")
+  const misplaced = isCutShort ? undefined : yield* run.patches.misplaced.fault()
+  if (misplaced !== undefined) return haltedFor(misplaced, false)
+  if (pause !== undefined) return pause
+  // Compensation has begun in an earlier run, but the function has not ended in this replay: fixed code may go further
+  // than the code that failed. So the function is stopped here.
+  if (exit === undefined) yield* run.close
+  const finalExit = yield* finalExitOf(run, exit ?? Exit.void)
+  if (finalExit._tag !== "Failure") return finalExit
+  if (compensationLog.missing.length > 0) {
+    const cause = exit?._tag === "Failure" ? exit.cause : finalExit.cause
+    return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
+  }
+  // A check that a deploy has added would otherwise undo an execution that is past it.
+  const passed = run.state._tag === "running" && !Exit.hasDies(finalExit) ? run.unclaimed.passedOver() : []
+  return passed.length > 0 ? yield* stallAt(run, passed) : finalExit
+})
+
+/**
+ * A *dry run* replays the function as far as the journal goes. It starts and stores nothing, and runs no compensation.
+ * `onExit` may look at the run before it closes.
+ */
 export const runDry = Effect.fnUntraced(function* <R>(
   run: WorkflowRun,
   body: Effect.Effect<unknown, unknown, R>,
-  context: Context.Context<R>
+  context: Context.Context<R>,
+  onExit?: (exit: AnyExit | undefined) => void
 ) {
   run.isDry = true
   yield* Effect.addFinalizer(() => Effect.andThen(run.close, releaseResources(run, [])))
-  run.fork(body, context)
-  yield* driveDry(run)
+  return yield* Effect.exit(runFunction(run, body, context, onExit))
 }, Effect.scoped)
 
 /** Runs the workflow until it ends or pauses, and releases the resources of the run. Fails if the run is broken. */
@@ -270,7 +313,7 @@ export const runPhases = Effect.fnUntraced(function* <R>(
   body: Effect.Effect<unknown, unknown, R>,
   context: Context.Context<R>
 ): Effect.fn.Return<Result, unknown, Effect.Services<ReturnType<typeof drive>>> {
-  const { compensationLog, instance, journal } = run
+  const { compensationLog, instance } = run
   const finalizers: Array<Finalizer> = []
   yield* Effect.addFinalizer((exit) =>
     Effect.all([
@@ -289,25 +332,14 @@ export const runPhases = Effect.fnUntraced(function* <R>(
       storeStartedSteps(run)
     )
   yield* Effect.forkScoped(Effect.flatMap(run.stopped.await, onStop))
-  const exit = yield* exitOf(run, run.fork(body, context))
-  const pause = exit === undefined && !journal.has("compensating") ? pauseOf(run, false) : undefined
-  const misplaced = run.hasLeftEarly ? undefined : yield* run.patches.misplaced.fault()
-  if (misplaced !== undefined) return haltedFor(misplaced, false)
-  if (pause !== undefined) return pause
-  // Compensation has begun in an earlier run, but the function has not ended in this replay: fixed code may go further
-  // than the code that failed. So the function is stopped here.
-  if (exit === undefined) yield* run.close
-  const finalExit = yield* finalExitOf(run, exit ?? Exit.void)
-  if (finalExit._tag === "Halted") return finalExit
+  const finalExit = yield* runFunction(run, body, context)
+  if (finalExit._tag === "Halted" || finalExit._tag === "Suspended") return finalExit
 
+  run.owned.releaseSpared()
   run.state = { _tag: "unwinding" }
   instance.suspended = false
   instance.interrupted = isInterruption(finalExit)
   if (Exit.isFailure(finalExit)) {
-    if (compensationLog.missing.length > 0) {
-      const cause = exit?._tag === "Failure" ? exit.cause : finalExit.cause
-      return yield* Effect.fail(lacksCompensations(run, `It ends with: ${messageOf(cause)}`, Cause.squash(cause)))
-    }
     // An earlier run has crashed or stalled, perhaps in a step without an entry. This run may not have reached that
     // step.
     if (run.job.attempts > 1) run.noteUnknownStep()

@@ -13,10 +13,10 @@ import * as Effect from "effect/Effect"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
-import { type HistoryEvent, labelIn, splitLabel } from "../stored/entries.ts"
+import { type HistoryEvent, isWork, labelIn, splitLabel } from "../stored/entries.ts"
 import { together } from "../stored/Executions.ts"
 import { progressOf } from "../stored/progress.ts"
-import { waitNameOf, withPlainName } from "../stored/WaitNames.ts"
+import { waitNameOf, withPlainName } from "../stored/givenNames.ts"
 import { isPlainStep } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
@@ -50,9 +50,10 @@ export const storeStartedSteps = (run: WorkflowRun, hasFailed = false) => {
   if (!stopped.isOpen() && !hasFailed) return Effect.void
   const started = stopped.isOpen() ? [...waits.values()].filter(({ fiber }) => fiber !== undefined) : []
   const plain = started.flatMap(({ path, work }) => (work?._tag === "plain" ? path.map(labelIn) : []))
+  // The events that have led to a signal are not stored, so the next run may take another way (`UnclaimedWork.ts`).
   const records = [...new Set([...plain, ...passedWaits(run)])]
     .filter((label) => !journal.has("awaited", label))
-    .map((label) => storage.record("awaited", label, { at, value: null }))
+    .map((label) => storage.record("awaited", label, { at, value: isWork(label) ? null : { isOffPath: true } }))
   for (const { name } of started.filter(isPlainStep))
     if (progressOf(journal, name) === undefined)
       records.push(storage.record("started", name, { at, value: "interrupted" }))

@@ -163,7 +163,7 @@ export class Journal {
     if (labels.length > 0) this.addEvent(["reset", labels], "beforeWork")
   }
 
-  /** Keeps the time of an outcome. Only later work can have depended on it (`Renames.ts`). */
+  /** Keeps the time of an outcome. Only later work can have depended on it (`UnclaimedWork.ts`). */
   private keepTimeOf(label: string): void {
     const at = this.get(...splitLabel(label))?.at
     if (at !== undefined && !this.has("awaited", label)) this.put("awaited", label, { at, value: null }, "now")

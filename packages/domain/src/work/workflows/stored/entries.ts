@@ -115,6 +115,9 @@ export type TakenPatch = {
   readonly bypass?: "possible" | "waived"
 }
 
+/** The labels of the work that a run has passed over, and of the new work before which it has stalled, if any. */
+export type Stall = { readonly passed: ReadonlyArray<string>; readonly next?: string }
+
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {
   /** The payload. */
@@ -149,15 +152,18 @@ export interface Values {
    * Only for deploys: a run has paused in this wait, which has no other entry before its end. The name is the label
    * of a signal, a race, an item in another store, or a step that waits for data. A run that fails, or whose worker
    * stops, adds further labels (`startedSteps.ts`), and so does a resume. For work that has begun inside a step, a race
-   * or a handler, the value says where, and whether its branch has lost, or its step has taken another path
-   * (`Renames.ts`). Under `ofPayload`, it has the `members` of the payload.
+   * or a handler, the value says where, and whether its branch has lost (`UnclaimedWork.ts`). `isOffPath`: the code need
+   * not come to it. `renamedTo`: its label in the code (`release.ts`). Under `ofPayload`, it has the `members` of the
+   * payload, and under `ofStall` the `stall`.
    */
   readonly awaited: null | {
     readonly phase?: string
     readonly around?: ReadonlyArray<string>
     readonly hasLost?: boolean
     readonly isOffPath?: boolean
+    readonly renamedTo?: string
     readonly members?: ReadonlyArray<string>
+    readonly stall?: Stall
   }
   /** What `patched` has returned for the new step of this name. */
   readonly patch: false | TakenPatch
@@ -287,6 +293,9 @@ export const waitForKey: string = labelOf("start", "open key")
 
 /** The name of the entry `awaited` that describes the payload. */
 export const ofPayload: string = labelOf("start", "")
+
+/** The name of the entry `awaited` that has the latest `Stall`. */
+export const ofStall: string = labelOf("awaited", "")
 
 export const splitLabel = (label: string): readonly [Kind, name: string] => {
   const space = label.indexOf(" ")

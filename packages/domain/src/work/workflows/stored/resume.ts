@@ -21,7 +21,7 @@ import { isBackoff } from "./timeline.ts"
 export const nameOf = (engine: string, tag: string): string => (engine === "workflow" ? tag : `${engine}/${tag}`)
 
 /** Returns a command that a person can paste into a shell. */
-export const commandOf = ({ name }: Executions, verb: "resume" | "remove", [tag, id]: Ref, ...flags: Array<string>) =>
+export const commandOf = ({ name }: Executions, verb: string, [tag, id]: Ref, ...flags: Array<string>) =>
   ["weft", "workflow", verb, nameOf(name, tag), id, ...flags].map(shellWord).join(" ")
 
 /** The choice that repeats no step. It lets fixed code continue. */

@@ -4,7 +4,7 @@
  * its compensation.
  */
 import type { Coroutine } from "../Coroutine.ts"
-import { hasLostRace, isCancelled, isPlainStep, type Wait } from "../Wait.ts"
+import { hasLostRace, hasMetDefect, isCancelled, isPlainStep, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { deliver } from "./delivery.ts"
 import type { Decision } from "./Decision.ts"
@@ -30,7 +30,7 @@ const cancelWait = (run: WorkflowRun, wait: Wait, isLogged: boolean): Decision |
   // A child inside `withCompensation` may still succeed before it stops, and must be compensated then. So the wait
   // stays until the child has ended.
   const owned = work?._tag === "outside" && interruption === undefined ? run.owned.stateOf(name) : undefined
-  if (owned === "running") return run.owned.isNeeded(name) ? drop : { _tag: "release", wait }
+  if (owned === "running") return run.owned.isNeeded(name) || hasMetDefect(wait) ? drop : { _tag: "release", wait }
   return owned === "released" || owned === "stopping" ? undefined : drop
 }
 

@@ -5,8 +5,8 @@
  * The first decision that applies wins. Each has its own file, which you can read without the others:
  * 1. `replay.ts`: repeat what earlier runs have recorded, in the same order.
  * 2. `cancellation.ts`: stop the work of fibers that were interrupted, such as the losers of a race.
- * 3. `delivery.ts`: pass an available outcome to the fiber that waits for it. Before signals, `stallAtRename.ts` stops
- *    the run if a deploy may have renamed finished work.
+ * 3. `delivery.ts`: pass an available outcome to the fiber that waits for it. Before signals, `holdBack.ts` stops
+ *    the run if its code has passed over work of the journal.
  * 4. `interruptExecution.ts`: if the execution was interrupted, let its steps finish, and interrupt the workflow.
  * 5. `startWork.ts`: start steps, children and queued items.
  * 6. `waitOrSuspend.ts`: wait in this process, or suspend.
@@ -17,10 +17,10 @@ import type { WorkflowRun } from "../WorkflowRun.ts"
 import { cancelWaits, deliverDeferredInterrupt } from "./cancellation.ts"
 import { checkInbox, deliverSignal, deliverStepOutcome } from "./delivery.ts"
 import { drain } from "./drain.ts"
+import { holdBack } from "./holdBack.ts"
 import { interruptExecution } from "./interruptExecution.ts"
 import type { Decision } from "./Decision.ts"
 import { catchUpWithHistory, replayNextEvent, unrecordedWaits } from "./replay.ts"
-import { stallAtRename } from "./stallAtRename.ts"
 import { startWork } from "./startWork.ts"
 import { waitOrSuspend } from "./waitOrSuspend.ts"
 
@@ -32,7 +32,7 @@ const firstDecision = (run: WorkflowRun): Decision => {
     catchUpWithHistory(run, waits) ??
     cancelWaits(run, waits, true) ??
     deliverStepOutcome(run, waits, true) ??
-    stallAtRename(run, waits) ??
+    holdBack(run, waits) ??
     deliverSignal(run, waits) ??
     checkInbox(run, waits) ??
     interruptExecution(run, waits) ??

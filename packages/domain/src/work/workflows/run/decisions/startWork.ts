@@ -6,10 +6,10 @@ import { canStart } from "./waitStatus.ts"
 
 /**
  * Returns the decision that starts the work of those waits that may start. Waits with one name share their work, so
- * only the first starts it. Work that may be renamed does not start (`stallAtRename.ts`).
+ * only the first starts it. Work that is held back does not start (`holdBack.ts`).
  */
 export const startWork = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
-  const wanted = waits.filter((wait) => canStart(run, wait) && run.renames.oldNamesOf(wait).length === 0)
+  const wanted = waits.filter((wait) => canStart(run, wait) && run.unclaimed.holding(wait).length === 0)
   if (wanted.length === 0) return undefined
   // Count only waits whose work has a fiber. A wait that was refused for breaking a rule has none. If it blocked
   // another wait with the same name, a step around both would count as in flight forever.

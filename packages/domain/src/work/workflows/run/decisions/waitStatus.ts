@@ -41,7 +41,7 @@ export const entryOf = (run: WorkflowRun, wait: Wait): Entry | undefined => {
 
 /** Returns the outcome that is available for a wait. A sleep has one if it is due by `millis`. */
 export const outcomeOf = (run: WorkflowRun, wait: Wait, millis = run.storage.knownMillis): Entry | undefined => {
-  if (wait.state._tag !== "idle") return undefined
+  if (wait.state._tag !== "idle" || run.unclaimed.held.has(wait)) return undefined
   const due = dueOf(run, wait)
   const elapsed = due !== undefined && due <= millis ? { at: due, value: { value: null } } : undefined
   return entryOf(run, wait) ?? elapsed

@@ -1,6 +1,6 @@
 /**
- * Holds back a wait that may be finished work under a new name (`Renames.ts`), and stalls the execution once nothing can
- * clear that doubt. A stall stores nothing, and needs no operator: a worker with other code continues the execution.
+ * Stalls an execution once new work is held back (`UnclaimedWork.ts`), and nothing can claim the old work any more. A
+ * worker with other code continues the execution, and so does a release (`stored/release.ts`).
  */
 import { hasFault, isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
@@ -8,11 +8,12 @@ import { fiberWaitMillis, waitsInMemory } from "./blockedFibers.ts"
 import { type Decision, waitUntil } from "./Decision.ts"
 import { deliverSignal } from "./delivery.ts"
 import { startWork } from "./startWork.ts"
-import { canStart, outcomeOf } from "./waitStatus.ts"
+import { canStart } from "./waitStatus.ts"
 
-const isRenamed = (run: WorkflowRun, wait: Wait): boolean =>
-  run.renames.oldNamesOf(wait).length > 0 &&
-  (wait.work ? canStart(run, wait) : !isCancelled(wait) && outcomeOf(run, wait) === undefined)
+const isHeldBack = (run: WorkflowRun, wait: Wait): boolean =>
+  wait.work
+    ? canStart(run, wait) && run.unclaimed.holding(wait).length > 0
+    : run.unclaimed.held.has(wait) && !isCancelled(wait)
 
 /** Whether the code of a step is running, as opposed to waiting for a nested step, which may be held back. */
 const isWorking = (run: WorkflowRun, wait: Wait): boolean => {
@@ -22,9 +23,8 @@ const isWorking = (run: WorkflowRun, wait: Wait): boolean => {
     : _tag === "committing" || _tag === "aborting"
 }
 
-export const stallAtRename = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
-  if (waits.length === 0 || !run.renames.hasUnclaimed) return undefined
-  const wait = waits.find((each) => isRenamed(run, each))
+export const holdBack = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
+  const wait = waits.find((each) => isHeldBack(run, each))
   if (wait === undefined) return undefined
   // Other steps finish first. A stall would cut them off, and their code may claim the work.
   if (startWork(run, waits) || [...run.waits.values()].some((it) => hasFault(it) || isWorking(run, it)))
@@ -35,6 +35,6 @@ export const stallAtRename = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Dec
   const millis = absent.some(({ blockedOn }) => blockedOn === undefined) ? run.shared.settleMillis : fiberWaitMillis
   return (
     deliverSignal(run, known) ??
-    (absent.length > 0 ? waitUntil(run, run.lastEventMillis + millis) : undefined) ?? { _tag: "stallAtRename", wait }
+    (absent.length > 0 ? waitUntil(run, run.lastEventMillis + millis) : undefined) ?? { _tag: "stallAtNew", wait }
   )
 }

@@ -1,0 +1,118 @@
+/** Judges one execution for `WeftWorkflow.check`, by a dry run of its function (`run/phases.ts`). */
+import * as Cause from "effect/Cause"
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
+import * as Result from "effect/Result"
+import { describeCause, messageOf } from "../../../data/leases/describeCause.ts"
+import type { AnyExit } from "../../../stm/interop/compensations.ts"
+import { contextOf } from "../functionContext.ts"
+import { decodePayload, detectPatches, load, type Replayable } from "../handleJob.ts"
+import { wakesByItself } from "../run/Coroutine.ts"
+import { canStart } from "../run/decisions/waitStatus.ts"
+import { defectsOf, isInterruptedChild } from "../run/defects.ts"
+import { runDry } from "../run/phases.ts"
+import { causeOf, cureOf, PassedOver } from "../run/stalls.ts"
+import type { Wait } from "../run/Wait.ts"
+import { endOfDryRun, type WorkflowRun } from "../run/WorkflowRun.ts"
+import type { Stall } from "../stored/entries.ts"
+import { WorkflowFailed } from "../stored/Executions.ts"
+import { describe } from "../stored/timeline.ts"
+
+export type Verdict = "continues" | "stalls" | "mayStall" | "throws" | "unknown"
+
+export interface Judgement {
+  readonly verdict: Verdict
+  /** Names no execution, so that it can group them. */
+  readonly cause: string
+  readonly cure: string
+  readonly stack?: string
+}
+
+const continues: Judgement = { verdict: "continues", cause: "", cure: "" }
+
+const unknown = (cause: string, cure = "Look at your changes to that code yourself"): Judgement => ({
+  verdict: "unknown",
+  cause,
+  cure
+})
+
+const ofStall = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait): Judgement => {
+  // Executions that are further on have passed over more. They belong to the same group.
+  const first = { passed: passed.slice(0, 1), ...(next !== undefined && { next }) }
+  return { verdict: "stalls", cause: causeOf(first), cure: cureOf(run, first, wait, "--all") }
+}
+
+/** Judges a run that has stopped where a worker would start work or wait. */
+const ofPause = (run: WorkflowRun): Judgement => {
+  const { coroutines, unclaimed } = run
+  const waits = [...run.waits.values()]
+  if (coroutines.absent().some((it) => it.isAwaited && wakesByItself(it)))
+    return unknown("a promise outside a step has not settled in time", "Put that promise into a step")
+  const [passed] = [undefined, ...waits].flatMap((wait) => unclaimed.passedOver(wait?.coroutine))
+  // A plain step may have nested work, and the code behind an added step may come to the rest.
+  const mayClaim = (wait: Wait) =>
+    (wait.work?._tag === "plain" && canStart(run, wait)) || unclaimed.isMarked("added", wait.label)
+  const hasInside = ({ label }: Wait) => unclaimed.all.some(({ around }) => around.includes(label))
+  const blocker = passed === undefined ? waits.find(hasInside) : waits.find(mayClaim)
+  if (blocker !== undefined)
+    return unknown(
+      `it has work ${passed === undefined ? "inside" : "inside or behind"} ${describe(blocker.label)}, which has not finished`
+    )
+  if (passed === undefined) return continues
+  const cause = `this code has passed over ${describe(passed)}. Unless it comes back to that, it stalls at its next new work`
+  return { verdict: "mayStall", cause, cure: cureOf(run, { passed: [passed] }, undefined, "--all") }
+}
+
+/** Judges the exit of the function, or its absence. The run must still be open. */
+const ofFunction = (run: WorkflowRun, exit: AnyExit | undefined): Judgement => {
+  if (exit === undefined) return ofPause(run)
+  const isOwn = (defect: unknown) => !run.failures.isOfOutcome(defect) && !isInterruptedChild(defect)
+  const own = Exit.isFailure(exit) && run.state._tag === "running" ? defectsOf(exit.cause).filter(isOwn) : []
+  if (own.length === 0) return continues
+  const cause = Cause.die(own[0])
+  return { verdict: "throws", cause: messageOf(cause), cure: "Fix that defect", stack: describeCause(cause) }
+}
+
+/** Judges the error with which a run's job would fail. These errors end with their advice. */
+const ofError = (run: WorkflowRun, cause: Cause.Cause<unknown>): Judgement => {
+  const error = Cause.squash(cause)
+  if (error instanceof PassedOver) return ofStall(run, error.stall, error.wait)
+  if (error === endOfDryRun) return unknown("it changes another execution outside a step, which the check does not do")
+  const text = messageOf(cause)
+    .replace(/^.*? has (stalled, because|failed, and waits [^.]*\.) /, "")
+    .replaceAll(run.ref[1], "ID")
+  const [what, cure = "Fix that before you deploy"] = text.split(". Nothing is lost. ")
+  return { verdict: error instanceof WorkflowFailed ? "throws" : "stalls", cause: what!, cure }
+}
+
+const replay = Effect.fnUntraced(function* (code: Replayable, run: WorkflowRun, payload: object, hasHalted: boolean) {
+  const context = contextOf(run, code, yield* Effect.context())
+  let judgement = continues
+  yield* detectPatches(code, run, payload)
+  const end = yield* runDry(run, code.body(payload, run.job.id), context, (exit) => (judgement = ofFunction(run, exit)))
+  if (judgement.verdict === "throws") return judgement
+  if (Exit.isFailure(end)) return ofError(run, end.cause)
+  // Without a `cause`, the run has halted because the code breaks a rule.
+  if (end.value._tag === "Halted" && end.value.cause === undefined)
+    return ofError(run, Cause.fail(new WorkflowFailed({ message: end.value.text })))
+  if (run.journal.has("compensating")) return unknown("it is compensating, and the check runs no compensation")
+  if (hasHalted && end.value._tag === "Halted") return unknown("it has failed, and a resume may take another path")
+  return judgement
+})
+
+/** Returns the judgement of an execution and its idempotency key, or `undefined` if it is no longer open. */
+export const judge = Effect.fnUntraced(function* (code: Replayable, id: string) {
+  // The cast is right, because only a commit uses more of the job, and a dry run makes none.
+  const job = { id } as WorkflowRun["job"]
+  const { hasHalted, question, run } = yield* load(code, job, {}, true)
+  if (!run.journal.has("start") || (yield* code.shared.executions.results.has(run.ref))) return undefined
+  const payload = yield* Effect.result(decodePayload(code, run))
+  if (Result.isFailure(payload)) return { key: id, judgement: ofError(run, Cause.fail(payload.failure)) }
+  const key = Result.getOrElse(
+    Result.try(() => code.workflow.idempotencyKey(payload.success)),
+    () => id
+  )
+  if (question !== undefined)
+    return { key, judgement: unknown("an operator must first name the steps that it repeats") }
+  return { key, judgement: yield* replay(code, run, payload.success, hasHalted) }
+})

@@ -1,0 +1,183 @@
+/**
+ * The rule for changed code: nothing new begins while the journal has work that this run has passed over. A replay finds
+ * work by its name, so it would otherwise repeat a renamed step, or run an added step in an execution that is past it.
+ *
+ * Work is *unclaimed* if an earlier run has begun it (`begunWork.ts`), and this run has not asked for it. Unchanged code
+ * claims all work before it comes to anything new. So unclaimed work *holds back* new work in its own step, race or
+ * phase, and `decisions/holdBack.ts` stalls the execution if it stays unclaimed.
+ *
+ * Work need not be claimed if the code says so, by a *marker* (`removed`) or by `Nondeterministic` on the step around
+ * it, or if the journal records one of these facts:
+ * - Its branch has lost, inside a step. The step may restart, and end that branch earlier.
+ * - An operator has released it (`stored/release.ts`).
+ * - It followed an outcome which a resume has reset or kept, and the run has come to that outcome.
+ * - It is the step of a taken patch, and the run has come to what follows the patch.
+ */
+import * as Exit from "effect/Exit"
+import { isCleaningUp } from "../../../stm/interop/compensations.ts"
+import {
+  afterInterrupt,
+  type Begun,
+  begunWork,
+  inCleanup,
+  inFunction,
+  isPartOfRetry,
+  knownLabels,
+  labelOfWork
+} from "../stored/begunWork.ts"
+import { type Entry, isFailure, isTimer, type Kind, labelIn, splitLabel } from "../stored/entries.ts"
+import { givenNamesOf, waitNameOf } from "../stored/givenNames.ts"
+import type { Coroutine } from "./Coroutine.ts"
+import type { Patches } from "./Patches.ts"
+import type { RunState } from "./RunState.ts"
+import type { Wait } from "./Wait.ts"
+
+interface Run extends RunState {
+  readonly patches: Patches
+  readonly uses: ReadonlyMap<string, number>
+}
+
+const isInCleanup = ({ fiber, parent, step }: Coroutine): boolean => {
+  const outer = parent ?? step?.coroutine
+  return isCleaningUp(fiber) || (outer !== undefined && isInCleanup(outer))
+}
+
+/** A sleep is stored as a step or as a signal, depending on `InMemoryThreshold`. */
+const keyOf = (label: string): string => (isTimer(splitLabel(label)[1]) ? waitNameOf(label) : label)
+
+export class UnclaimedWork {
+  private readonly run: Run
+  /** The names that the code has passed to the markers. */
+  readonly markers = { added: new Set<string>(), removed: new Set<string>() }
+  /** The labels of the steps with the annotation `Nondeterministic`. */
+  readonly nondeterministic = new Set<string>()
+  /** The entries `clock` of the sleeps that have not begun. */
+  readonly newClocks = new Map<string, Entry<"clock">>()
+  /** The waits for sleeps and signals that have not begun. They get no outcome, and leave nothing in the journal. */
+  readonly held = new Set<Wait>()
+  private known: ReadonlySet<string> | undefined
+  private unclaimed: ReadonlyArray<Begun> | undefined
+  /** For each outcome that a resume has reset or kept, the times between which other work may have followed it. */
+  private resets: ReadonlyArray<readonly [label: string, fromMillis: number, untilMillis: number]> | undefined
+
+  constructor(run: Run) {
+    this.run = run
+  }
+
+  private phaseOf(coroutine: Coroutine | undefined): string | undefined {
+    const { state } = this.run
+    if (state._tag === "finalizing") return state.compensates
+    if (state._tag === "running") return coroutine && isInCleanup(coroutine) ? inCleanup : inFunction
+    return state._tag === "unwinding" ? afterInterrupt : undefined
+  }
+
+  /** Records where work begins, unless that is the function's own code. A crash may lose the event that also says so. */
+  noteStart(kind: Kind, name: string, coroutine: Coroutine): void {
+    const { journal, nowMillis } = this.run
+    const [{ path }, phase] = [coroutine, this.phaseOf(coroutine) ?? inFunction]
+    // The entry of a step shows the other phases.
+    const isPhaseKnown = phase === inFunction || (kind === "step" && phase !== inCleanup)
+    const label = labelOfWork(kind, name)
+    if (isPartOfRetry(label) || (path.length === 0 && isPhaseKnown)) return
+    const { at, value } = journal.get("awaited", label) ?? { at: nowMillis, value: null }
+    if (value?.around === undefined)
+      journal.put("awaited", label, { at, value: { ...value, phase, around: path.map(labelIn) } }, "later")
+    if (coroutine.step === undefined) return
+    for (const { fiber, parent } of coroutine.ancestry)
+      if (parent !== undefined) fiber.addObserver((exit) => Exit.hasInterrupts(exit) && this.noteLoss(label, coroutine))
+  }
+
+  /** Records that the branch which began some work was interrupted, unless its whole step was. */
+  private noteLoss(label: string, { step }: Coroutine): void {
+    const { journal, state, waits } = this.run
+    const entry = journal.get("awaited", label)
+    const goesOn = [...waits.values()].some((wait) => wait === step && wait.state._tag === "running")
+    if (goesOn && state._tag !== "closed" && entry !== undefined)
+      journal.put("awaited", label, { ...entry, value: { ...entry.value, hasLost: true } }, "later")
+  }
+
+  /** Called when the code comes to a wait or a race. If that was released, it counts again for later deploys. */
+  noteReached(label: string): void {
+    const entry = this.run.journal.get("awaited", label)
+    if (entry?.value?.isOffPath)
+      this.run.journal.put("awaited", label, { ...entry, value: { ...entry.value, isOffPath: false } }, "later")
+  }
+
+  /** Begins the sleeps and the waits for signals that nothing holds back. */
+  beginWaits(waits: Iterable<Wait> = this.held): void {
+    for (const wait of waits) {
+      if (this.holding(wait).length > 0) this.held.add(wait)
+      else {
+        this.held.delete(wait)
+        const clock = this.newClocks.get(wait.name)
+        if (this.newClocks.delete(wait.name)) this.run.journal.put("clock", wait.name, clock!, "later")
+        this.noteStart(wait.kind, wait.name, wait.coroutine)
+      }
+    }
+  }
+
+  /** Returns the labels of the unclaimed work that holds back a wait, the earliest first. */
+  holding({ coroutine, kind, name }: Wait): ReadonlyArray<string> {
+    const label = labelOfWork(kind, name)
+    if (this.unclaimed?.length === 0 || isPartOfRetry(label) || this.isMarked("added", label)) return []
+    this.known ??= new Set(knownLabels(this.run.journal).map(keyOf))
+    return this.known.has(keyOf(label)) ? [] : this.passedOver(coroutine)
+  }
+
+  /** Returns the labels of the unclaimed work that holds back a coroutine. Default: the function itself. */
+  passedOver(coroutine?: Coroutine): ReadonlyArray<string> {
+    const [here, phase] = [coroutine?.path.map(labelIn) ?? [], this.phaseOf(coroutine)]
+    // The work inside another step or race that the run has come to is the business of that one.
+    const isElsewhere = (outer: string) => !here.includes(outer) && this.run.patches.reached.hasLabel(outer)
+    const holds = ({ around, phase: began }: Begun) =>
+      (began === phase || (began === inFunction && phase === inCleanup)) &&
+      !around.some(isElsewhere) &&
+      !this.nondeterministic.has(around.findLast((it) => here.includes(it) && it.startsWith("step ")) ?? "")
+    return [...new Set(this.all.flatMap((it) => (holds(it) ? it.label : [])))]
+  }
+
+  get all(): ReadonlyArray<Begun> {
+    const all = this.unclaimed ?? begunWork(this.run.journal, (it) => !this.isClaimed(it))
+    return (this.unclaimed = all.length === 0 ? all : all.filter((it) => !this.isClaimed(it) && !this.isExempt(it)))
+  }
+
+  isMarked(marker: "added" | "removed", label: string): boolean {
+    const names = this.markers[marker]
+    return names.size > 0 && givenNamesOf(label).some((name) => names.has(name))
+  }
+
+  private isClaimed({ entry, kind, label }: Pick<Begun, "entry" | "kind" | "label">): boolean {
+    const { patches, uses } = this.run
+    // Each attempt that has succeeded must be claimed. New code may give up before an attempt that has failed.
+    const isSuccess = kind === "step" && !isFailure(entry) && keyOf(label) === label
+    return uses.has(label) || (!isSuccess && patches.reached.hasLabel(label))
+  }
+
+  private isExempt({ around, entry, kind, label, phase }: Begun): boolean {
+    const { journal, patches } = this.run
+    const isLeft = (it: string) => {
+      const place = journal.get("awaited", it)?.value
+      return this.isMarked("removed", place?.renamedTo ?? it) || place?.hasLost || place?.isOffPath
+    }
+    if ([label, ...around].some(isLeft)) return true
+    const patch = givenNamesOf(label).flatMap((name) => journal.get("patch", name)?.value || [])[0]
+    if (patch !== undefined && patches.reached.mayHaveAny(patch.next)) return true
+    return (this.resets ??= this.findResets()).some(([reset, fromMillis, untilMillis]) => {
+      if (entry.at - (entry.took ?? 0) > untilMillis) return false
+      // Only the entry of a step says whether a handler of the interrupt has begun it.
+      if (reset === afterInterrupt) return kind !== "step" || phase === afterInterrupt
+      // The code of a step that has failed may do anything the next time.
+      const isInside = reset.startsWith("step ") && around.includes(reset)
+      return isInside || (entry.at >= fromMillis && patches.reached.hasLabel(reset))
+    })
+  }
+
+  private findResets(): NonNullable<UnclaimedWork["resets"]> {
+    const { journal } = this.run
+    return [...journal.resetTimes, ...journal.keptFailureTimes].flatMap(([label, untilMillis]) => {
+      if (label === afterInterrupt && !journal.paths.some(([first]) => first === label)) return []
+      const at = journal.get("awaited", label)?.at ?? Infinity
+      return [[label, at <= untilMillis ? at : -Infinity, untilMillis] as const]
+    })
+  }
+}
