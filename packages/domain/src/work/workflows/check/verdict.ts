@@ -69,7 +69,7 @@ const ofFunction = (run: WorkflowRun, exit: AnyExit | undefined): Judgement => {
   const isOwn = (defect: unknown) => !run.failures.isOfOutcome(defect) && !isInterruptedChild(defect)
   const own = Exit.isFailure(exit) && run.state._tag === "running" ? defectsOf(exit.cause).filter(isOwn) : []
   if (own.length === 0) return continues
-  const cause = Cause.die(own[0])
+  const cause = Cause.die(own.at(-1))
   return { verdict: "throws", cause: messageOf(cause), cure: "Fix that defect", stack: describeCause(cause) }
 }
 

@@ -155,7 +155,7 @@ const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit
   // An execution that was interrupted must end, instead of waiting for a resume or being retried.
   if ((halts || escapes) && journal.has("interrupt")) return Exit.interrupt()
   if (halts) return halted
-  const escaped = defects.length > 0 ? hasThrown(run, [...own, ...defects][0]) : Cause.squash(exit.cause)
+  const escaped = defects.length > 0 ? hasThrown(run, [...defects, ...own].at(-1)) : Cause.squash(exit.cause)
   if (escapes) return yield* Effect.failCause(withFramesOf(exit.cause, Cause.die(escaped)))
   return Exit.failCause(Cause.fromReasons(exit.cause.reasons.filter((reason) => !Cause.isInterruptReason(reason))))
 })
