@@ -56,7 +56,7 @@ const typedPayloadOf = (fields: Schema.Struct.Fields, series: string) => {
   const objects = [[], {}, id, ["a", 1], { key: "a" }, { field: "a" }, new Uint8Array(1), new Stamp(1, 0), { last: 0 }]
   const words = ["start", "first", "handler", "lock", "waiting", "cancel", "cancelAll"]
   const values = ["a", 1, true, ...objects, ...words, null, undefined]
-  return payloadOf(fields, { ...given, id, series }, values)
+  return payloadOf(fields, { ...given, id, series, protocol: oldestProtocol }, values)
 }
 
 const key = encode([known.map.name, "a"])
