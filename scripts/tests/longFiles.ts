@@ -70,6 +70,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/removal.test.ts",
   "packages/domain/test/work/workflows/renames.test.ts",
   "packages/domain/test/work/workflows/resumeAndInterrupt.test.ts",
+  "packages/domain/test/work/workflows/scheduling/deadlocks.test.ts",
   "packages/domain/test/work/workflows/scheduling/openLimits.test.ts",
   "packages/domain/test/work/workflows/scheduling/permits.test.ts",
   "packages/domain/test/work/workflows/sleepingSteps.test.ts",

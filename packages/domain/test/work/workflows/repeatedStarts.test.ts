@@ -50,7 +50,7 @@ const pairs: Record<string, readonly [isRefused: boolean, first: Start, second: 
   ],
   "keys in another order": [false, [Tags, { a: 1, b: 2 }], [Tags, { b: 2, a: 1 }]],
   "other keys": [true, [Tags, { hunter2: 1 }], [Tags, { b: 1 }]],
-  "a longer array": [true, [Schema.Array(Schema.Int), [1]], [Schema.Array(Schema.Int), [1, 2]]],
+  "a longer array": [true, [Lines, []], [Lines, [{ at: 1, n: 1 }]]],
   "the same encrypted value": [false, [Encrypted, 1], [Encrypted, 1]],
   "another encrypted value": [true, [Encrypted, 1], [Encrypted, 2]],
   "the same secret": [false, [Secret, Redacted.make("hunter2")], [Secret, Redacted.make("hunter2")]],

@@ -114,8 +114,8 @@ const without = (value: any, [name, ...rest]: Path): unknown => {
  */
 const isByDefault = (schema: Schema.Top, old: unknown, next: unknown, path: Path): boolean => {
   const make = () => partAt(Option.getOrUndefined(schema.makeOption(without(next, path))), path)
+  if (typeof path.at(-1) === "number") return false
   const first = make()
-  if (first === undefined || typeof path.at(-1) === "number") return false
   if (partAt(old, path) === undefined && looksSame(first, partAt(next, path), "asStored")) return true
   waitPast(wallMillis())
   return !looksSame(first, make(), "asStored")

@@ -3,7 +3,7 @@
  * which has the key "b". `lines.ts` has the harness.
  */
 import { assert } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Semaphore } from "effect"
 import { executions, scenario, signal, sleep } from "../../../support/workflows/support.ts"
 import { inOrder, inParallel, law, wait3s, type WorkflowCode } from "../laws.ts"
 import { aMinute, type Lines, openLines, places } from "./lines.ts"
@@ -38,6 +38,10 @@ const keysIn = (log: Array<string>) =>
 const waits: Record<string, Around> = {
   "a child": (child) => child,
   "a child or a signal": (child) => Effect.raceFirst(child, signal("cancel")),
+  "a child under a semaphore": (child) => {
+    const guarded = Semaphore.makeUnsafe(1).withPermit(child)
+    return inParallel(guarded, guarded)
+  },
   "a child that it has started before": (child) => inOrder(Effect.raceFirst(child, sleep("limit", 5_000)), child),
   "30 children": (_, childNamed) => inParallel(...range(30).map(childNamed))
 }
@@ -60,7 +64,9 @@ law("a cycle of three keys ends one child, and names the executions", function* 
 for (const count of [1, 30])
   law(`a wait for ${count} children with a time limit ends by itself`, function* ({ log }) {
     const children: Around = (_, childNamed) => inParallel(...range(count).map(childNamed))
-    const shop = yield* openBank(log, (...all) => Effect.raceFirst(children(...all), sleep("limit", 30_000)))
+    const shop = yield* openBank(log, (...all) =>
+      Effect.raceFirst(children(...all), inOrder(sleep("a", 3_000), sleep("b", 30_000)))
+    )
     yield* inOrder(shop.startAll("a b", "b a"), aMinute)
     assert.deepStrictEqual([log, yield* shop.states("a b", "b a")], [[], ["success", "success"]])
   })
@@ -139,7 +145,7 @@ law("a parent and a child that await each other don't hang", function* ({ note, 
   })
   const [starts, awaits] = [true, false].map((discard) => child.workflow.execute({ key: "a" }, { discard }))
   const parent = yield* scenario((): WorkflowCode => inOrder(starts!, sleep("nap", 10_000), orNote(awaits!)))
-  yield* inOrder(parent.work, child.work, parent.result)
+  yield* inOrder(parent.work, child.work, parent.result, child.result)
   assert.match(
     log[0]!,
     /^WorkflowDeadlock: A deadlock: execution \w+ of "\w+" waits for its child "\w+", which waits for it/
