@@ -12,7 +12,7 @@
  * - **A plain activity runs at least once.** With `ClusterSchema.WithTransaction` or `Transact`, its writes and its
  *   result are one commit, so they take effect exactly once. Such a step can wait for data with `Tx.retry`.
  * - **An execution that fails undoes what it has done**, even in the losing branches of a race, and stops its children.
- * - **An outage or a bad deploy stalls an execution**, and never ends it.
+ * - **An outage, a bug or a bad deploy stops an execution**, and neither ends nor undoes it.
  * - **A suspended execution holds no worker.** To save a replay, an execution first stays in its worker for up to a
  *   second of sleeps. With more than 60 journal entries, it stays for sleeps of up to a minute, unless its queue is
  *   limited or paused. It then lends its slot to others. `get` shows it as `running`, and `poll` as `Suspended`.
