@@ -167,7 +167,7 @@ describe("the stack of a failure", () => {
     )
 
   it.each([[missing], [Effect.die("bug")]])("reaches the caller of a workflow from a step (%#)", async (mistake) => {
-    const stack = await run(stackOf(book(Booking, reseat(mistake))))
+    const stack = await run(stackOf(book(Booking.annotate(Workflow.CaptureDefects, true), reseat(mistake))))
     expect(namesIn(stack)).toEqual(["reseat", "booking", "caller"])
     expect(stack).toContain("at reserve\n")
   })
