@@ -216,6 +216,18 @@ export const whyFailed = (job: Run | undefined): string | undefined =>
     ? `Its job was ${job ? "cancelled" : "removed"}. Resume or interrupt the execution`
     : job.failure?.replace(preamble, "")
 
+/** Returns the error of the last run with its stacks, if a defect has stalled the execution or made it fail. */
+export const stackOf = Effect.fnUntraced(function* ({ executions, tag }: Found, id: string) {
+  const [failures, halt] = yield* Effect.all(
+    [executions.queue(tag).failures(id), executions.entry([tag, id], "halt")],
+    together
+  )
+  const last = failures.at(-1)
+  return last?.message.includes("has stalled, because its code has a defect") || halt?.value.isDefect
+    ? last?.cause
+    : undefined
+}, Tx.transact)
+
 const rowOfJob = (id: string, job: Job | undefined, nowMillis: number) => ({
   id,
   state: job === undefined ? "failed" : stateOf(job, nowMillis),
@@ -458,9 +470,13 @@ export const release = Effect.fnUntraced(function* ({ executions, tag }: Found, 
 /** Releases all stalled executions to which `request` applies, and returns how many. */
 export const releaseAll = Effect.fnUntraced(function* (found: Found, request: Release) {
   yield* checkRelease(request)
-  const one = (id: string) => tryRelease(found.executions, [found.tag, id], request)
-  const refusals = yield* Effect.forEach((yield* failureIds(found, "stalled")).keys(), one, { concurrency: 32 })
-  return refusals.filter((why) => why === undefined).length
+  const seenAt = yield* SeenAt
+  const one = Effect.fnUntraced(function* (id: string) {
+    if (seenAt !== undefined && (yield* isUnseenById(found.queue, id, seenAt, "delayed"))) return false
+    return (yield* tryRelease(found.executions, [found.tag, id], request)) === undefined
+  })
+  const outcomes = yield* Effect.forEach((yield* failureIds(found, "stalled")).keys(), one, { concurrency: 32 })
+  return outcomes.filter((isReleased) => isReleased).length
 })
 
 /**

@@ -15,6 +15,7 @@ import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
 import * as Workflows from "../../../src/work/workflows/inspect.ts"
 import { withOptions } from "../../../src/work/workflows/options.ts"
+import type { workflowNamed } from "../../support/workflows/support.ts"
 import {
   executions,
   promiseOf,
@@ -23,8 +24,7 @@ import {
   signal,
   sleep,
   step,
-  transactional,
-  workflowNamed
+  transactional
 } from "../../support/workflows/support.ts"
 import { executeChild, failingStep, inOrder, inParallel, law, wait3s, type WorkflowCode } from "./laws.ts"
 

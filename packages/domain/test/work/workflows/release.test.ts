@@ -1,9 +1,10 @@
 /** Tests how an operator releases an execution whose code has passed over its work. */
 import { assert } from "@effect/vitest"
-import { Effect, Layer, Schedule } from "effect"
+import { Clock, Effect, Layer, Schedule } from "effect"
 import { PersistedQueue } from "effect/persistence"
 import { Activity, DurableQueue } from "effect/workflow"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
+import { SeenAt } from "../../../src/stm/context/SeenAt.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
@@ -37,6 +38,15 @@ law("a renamed step keeps its result and its compensation, also after a rollback
   assert.strictEqual(yield* release(app, renamed("charge", "pay")), 1)
   yield* inOrder(wait3s, app.deploy(codeOf("charge")), app.send("next"), Effect.exit(app.result))
   assert.deepStrictEqual(log, ["charge", "receipt of charge", "refund"])
+})
+
+law("a release of all that an operator has seen includes one whose retry is under way", function* ({ does }) {
+  const app = yield* deployed(inOrder(does("charge"), go))
+  yield* inOrder(app.deploy(inOrder(does("pay"), go)), app.resume, wait3s)
+  const seenAt = { millis: yield* Clock.currentTimeMillis, version: 0 }
+  const releaseAll = inspect.releaseAll(inspect.of(executions, "Law"), renamed("charge", "pay"))
+  const duringRetry = executions.queue("Law").process(() => Effect.provideService(releaseAll, SeenAt, seenAt))
+  assert.strictEqual(yield* Effect.andThen(app.stop, duringRetry), 1)
 })
 
 law("a renamed step keeps all its attempts", function* ({ log, note }) {

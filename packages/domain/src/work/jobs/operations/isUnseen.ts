@@ -17,9 +17,17 @@ const enteredMillis = ({ finished, firstFailed, started, state }: StoredJob["met
 export const isUnseen = (tx: TxView, seenAt: Moment, key: Key, { metadata }: StoredJob): boolean =>
   isAfter(seenAt, enteredMillis(metadata), tx.versionOf(key))
 
-export const isUnseenById = (queue: string, id: string, seenAt: Moment): Effect.Effect<boolean, StoreError, Store> =>
+/** With `state`, the job counts as being in that state, also while it is retried. */
+export const isUnseenById = (
+  queue: string,
+  id: string,
+  seenAt: Moment,
+  state?: "delayed"
+): Effect.Effect<boolean, StoreError, Store> =>
   Operation.make(Store, "inspect.job", (tx) => {
     const cells = new JobCells(queue)
     const job = cells.getJob(tx, id)
-    return job !== undefined && isUnseen(tx, seenAt, cells.listKey(id, job.metadata), job)
+    if (job === undefined) return false
+    const metadata = { ...job.metadata, ...(state && { state }) }
+    return isUnseen(tx, seenAt, cells.listKey(id, job.metadata), { ...job, metadata })
   })

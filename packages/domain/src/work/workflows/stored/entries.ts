@@ -22,6 +22,8 @@ export const isSameRef = (a: Ref | undefined, b: Ref): boolean => a?.[0] === b[0
 export type Outcome = ({ readonly value: Schema.Json } | { readonly cause: ReadonlyArray<StoredReason> }) & {
   readonly members?: ReadonlyArray<string>
   readonly fullKey?: string
+  /** For each reason, the stacks of its defect and of that one's causes. 2f76a096e shows each new field of a reason. */
+  readonly stacks?: ReadonlyArray<ReadonlyArray<string>>
 }
 
 export type StoredReason = {
@@ -62,6 +64,8 @@ export type Repair = typeof Repair.Type
  */
 export type Halt = Repair & {
   readonly defect: Schema.Json
+  /** Otherwise `defect` is a typed error, or a refusal. */
+  readonly isDefect?: true
   readonly isInCompensation: boolean
   readonly isChosen?: true
   readonly isResumed?: true

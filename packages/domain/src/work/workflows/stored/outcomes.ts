@@ -12,6 +12,7 @@ import { sharedByCopies } from "../../../backend/copies.ts"
 import { onRealTimers } from "../../../backend/time/hostClock.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import { errorWithoutSecrets, typedErrorWithoutSecrets } from "../../../backend/withoutSecrets.ts"
+import { shorten } from "../../../data/leases/describeCause.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
 import { causesOf, isSqlOutage, isSqlRefusal } from "../../../stm/client/sqlOutages.ts"
 import { despiteErrors } from "../../../stm/context/outageRetries.ts"
@@ -88,6 +89,23 @@ export const encodeDefect = (defect: unknown): Effect.Effect<{ readonly defect: 
 const withoutSecrets = (schema: Schema.Constraint, value: unknown): unknown =>
   typedErrorWithoutSecrets(Schema.Struct({ value: schema }), { value }).value
 
+const maxStackCharacters = 2_000
+
+const errorsOf = (error: unknown, max = 4): ReadonlyArray<Error> =>
+  Predicate.isError(error) && max > 0 ? [error, ...errorsOf(error.cause, max - 1)] : []
+
+const stacksOf = (reason: Cause.Reason<unknown>): ReadonlyArray<string> =>
+  reason._tag === "Die"
+    ? errorsOf(errorWithoutSecrets(reason.defect)).map(({ stack }) => shorten(`${stack}`, maxStackCharacters))
+    : []
+
+/** Without its own stack, a decoded defect would point to the decoder. */
+const decodeDefect = ({ defect }: StoredReason, stacks: ReadonlyArray<string> = []) =>
+  Effect.map(defects.decode(defect), (decoded) => {
+    for (const [i, error] of errorsOf(decoded, stacks.length).entries()) error.stack = stacks[i]!
+    return decoded
+  })
+
 const encodeFrames = (reason: Cause.Reason<unknown>): StoredReason => {
   const frames = reason._tag === "Interrupt" ? [] : framesOf(frameOf(reason))
   return frames.length === 0 ? {} : { frames: frames.map(({ name, stack }) => [name, stack() ?? null]) }
@@ -122,6 +140,7 @@ export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>):
   })
   return Effect.map(reasons, (all) => ({
     cause: exit.cause.reasons.map((reason, index) => ({ ...all[index], ...encodeFrames(reason) })),
+    ...(Cause.hasDies(exit.cause) && { stacks: exit.cause.reasons.map(stacksOf) }),
     ...label
   }))
 }
@@ -153,7 +172,8 @@ export const decodeExit = (
           decodeError(read(jsonCodec(schemas.errorSchema), reason.error!, outcome.members, i)),
           Cause.makeFailReason
         )
-      if ("defect" in reason) return Effect.map(decodeError(defects.decode(reason.defect)), Cause.makeDieReason)
+      if ("defect" in reason)
+        return Effect.map(decodeError(decodeDefect(reason, outcome.stacks?.[i])), Cause.makeDieReason)
       return Effect.succeed(Cause.makeInterruptReason())
     }
   )
