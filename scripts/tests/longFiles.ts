@@ -82,6 +82,7 @@ const takingLong = [
   "packages/server/test/admin/Past.test.ts",
   "packages/server/test/admin/manyCollections.test.ts",
   "packages/server/test/admin/maps.test.ts",
+  "packages/server/test/admin/deploys.test.ts",
   "packages/server/test/admin/problems.test.ts",
   "packages/server/test/admin/secrets.test.ts",
   "packages/server/test/admin/timeoutProblems.test.ts",

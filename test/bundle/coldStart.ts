@@ -53,7 +53,7 @@ export const checkColdStart = async (project: Project): Promise<boolean> => {
       modules: [
         [weft, 162],
         [effect, 260],
-        [/^file:.*(StoreServer|[cC]haos|observability|HttpServer)/, 0]
+        [/^file:.*(StoreServer|[cC]haos|observability|HttpServer|effect\/dist\/workflow)/, 0]
       ]
     }
   ]

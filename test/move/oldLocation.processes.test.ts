@@ -35,6 +35,7 @@ it.live("destructive commands fail at a moved store's old address, directly or t
       "job cancel-all mails --state waiting",
       "inbox remove mails --all",
       "workflow interrupt order a",
+      "workflow release order a --gone b",
       "lock free /a --yes",
       "member raise-epoch"
     ]

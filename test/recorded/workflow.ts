@@ -21,6 +21,9 @@ const workerWith = (invoice: string) =>
     })
   ).pipe(Layer.provideMerge(WeftWorkflow.layer()))
 
+/** For `weft workflow check`. */
+export const workflows = Layer.suspend(() => workerWith("repeated"))
+
 export const startWorkflow = Effect.gen(function* () {
   const id = yield* Order.execute(payload, { discard: true })
   yield* Effect.repeat(Order.poll(id), { until: Option.isSome, schedule: Schedule.spaced(10) })

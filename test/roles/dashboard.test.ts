@@ -23,6 +23,7 @@ const given = {
   section: "entries",
   queue: known.jobs.name,
   kind: "queue",
+  release: { gone: ["a"] },
   reveal: true
 }
 

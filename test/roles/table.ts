@@ -102,7 +102,8 @@ const dashboard: Rows = {
   Admin: {
     nothing: "status stats collections locks clients progress",
     read: "jobs job schedules executions execution searchEntries rows row entry subscriptions",
-    write: "changeJobs changeJob changeQueue changeExecution resumeFailed interruptKey change retryDelayed edit",
+    write: `changeJobs changeJob changeQueue changeExecution resumeFailed releaseExecution releaseStalled interruptKey
+      change retryDelayed edit`,
     administrator: "hotKeys endSession history overview"
   }
 }

@@ -10,8 +10,11 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { hangMillis } from "@weft/domain/test/timeouts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
 import { missing } from "../../packages/backends/test/services/kit.ts"
+import { oldName, stopOrders } from "../../packages/server/test/admin/invoices.ts"
 import { served } from "../../packages/server/test/admin/servedDashboard.ts"
 import { openShop, Order } from "../../packages/server/test/admin/shop.ts"
+import { run } from "../../packages/server/test/support/served.ts"
+import { photographer } from "../dashboard/photographer.ts"
 
 const orders = {
   declined: "failed",
@@ -22,7 +25,8 @@ const orders = {
   large: "suspended"
 } as const
 
-const onCall = async (url: string, fixBank: () => void) => {
+/** Opens the dashboard, and logs in. */
+const visit = async (url: string) => {
   const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
   const browser = await chromium.launch({ executablePath })
   onTestFinished(() => browser.close())
@@ -40,6 +44,11 @@ const onCall = async (url: string, fixBank: () => void) => {
   await tab.goto(url)
   await tab.getByLabel("token").fill("on call")
   await tab.keyboard.press("Enter")
+  return { errors, follow, hasEvent, leave, panel, press, see, tab }
+}
+
+const onCall = async (url: string, fixBank: () => void) => {
+  const { errors, follow, hasEvent, leave, panel, press, see, tab } = await visit(url)
   await see("1 stalled execution")
   await follow(/3 failed executions/)
   await follow(/declined-2/)
@@ -99,6 +108,58 @@ const onCall = async (url: string, fixBank: () => void) => {
   expect(errors).toEqual([])
 }
 
+const afterDeploy = async (url: string) => {
+  const { errors, follow, leave, panel, press, see, tab } = await visit(url)
+  const open = async (order: string) => {
+    await tab.getByLabel("Idempotency key or id").fill(order)
+    await press("Find")
+  }
+  await follow(/stalled executions/)
+  for (const order of ["buggy", "broken"]) {
+    await open(order)
+    await panel
+      .getByText(/at (\w+\.)?readsNothing/)
+      .first()
+      .waitFor()
+    await photographer(tab)(`defect of ${order}`)
+    expect(await panel.getByRole("checkbox").count()).toBe(0)
+    await leave()
+  }
+
+  await open("renamed-1")
+  await see(`step “${oldName}”, signal “paid”`)
+  expect(await panel.locator("button:disabled").allInnerTexts()).toEqual(["Release", "Release all with this stall"])
+  await panel.getByLabel(`“${oldName}” is gone`).check()
+  await press("Release")
+  await see("The new step “pay” then begins, unless it stalls again at the signal “paid”.")
+  await photographer(tab)("release question")
+  await press("No")
+  await panel.getByLabel("“paid” is gone").check()
+  await photographer(tab)("stall")
+  await press("Release all with this stall")
+  await see("Each then goes on as its code says")
+  await press("No")
+  await press("Release")
+  await see(`What counts as gone: “${oldName}”, “paid”. The new step “pay” then begins.`)
+  await press("Yes")
+  await see("Released 1 execution.")
+  await leave()
+
+  await open("renamed-2")
+  await panel.getByLabel("is renamed to “pay”").check()
+  await press("Release all with this stall")
+  await see(`“pay” takes over the result of “${oldName}”`)
+  await press("Yes")
+  await see("Released 2 executions.")
+  expect(errors).toEqual([])
+}
+
+const serveDashboard = Effect.fnUntraced(function* (backend: Layer.Layer<Backend>) {
+  const page = yield* Layer.build(served({ token: Redacted.make("on call") }, backend))
+  const { address } = Context.get(page, HttpServer)
+  return `http://127.0.0.1:${"port" in address ? address.port : 0}/`
+})
+
 describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the dashboard's workflow view", () => {
   it("shows why executions have stopped, and resumes or interrupts them", { timeout: 600_000 }, () =>
     Effect.runPromise(
@@ -109,13 +170,25 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the da
           const OneByOne = WeftWorkflow.withScheduling(Order, () => ({ open: { key: "ada" } }))
           for (const order of ["large-first", "large-second"])
             yield* call(OneByOne.execute({ order }, { discard: true }))
-          const page = yield* Layer.build(served({ token: Redacted.make("on call") }, backend))
-          const { address } = Context.get(page, HttpServer)
-          const url = `http://127.0.0.1:${"port" in address ? address.port : 0}/`
+          const url = yield* serveDashboard(backend)
           yield* Effect.promise(() => onCall(url, () => void (bank.isFixed = true)))
           expect(yield* steps("large")).toEqual(["release 1", "reserve 1"])
         })
       )
+    )
+  )
+
+  it("shows the stacks of defects, and releases stalls", { timeout: 600_000 }, () =>
+    run(
+      Effect.gen(function* () {
+        const backend = Layer.succeed(Backend, MemoryBackend.make())
+        const renamed = ["renamed-1", "renamed-2", "renamed-3"]
+        const { reach, resultOf } = yield* stopOrders(backend, ...renamed, "removed", "buggy", "broken")
+        const url = yield* serveDashboard(backend)
+        yield* Effect.promise(() => afterDeploy(url))
+        expect(yield* Effect.forEach(renamed, resultOf)).toEqual(["pay", oldName, oldName])
+        yield* reach("removed", "stalled")
+      })
     )
   )
 })

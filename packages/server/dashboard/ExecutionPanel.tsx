@@ -4,6 +4,7 @@ import type {
   ExecutionAction,
   ExecutionDetail,
   ExecutionEvent,
+  Moment,
   Queue,
   Workflow
 } from "../src/protocol/operators/AdminResponses.ts"
@@ -24,6 +25,7 @@ import {
 } from "./parts.tsx"
 import { useValues, Values } from "./secrets.tsx"
 import { link } from "./route.ts"
+import { StallForm } from "./StallForm.tsx"
 
 const tones: Readonly<Record<string, Tone>> = {
   running: "good",
@@ -220,8 +222,13 @@ const Timeline = ({ execution, workflow }: { readonly execution: ExecutionDetail
   )
 }
 
-const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail; readonly workflow: Workflow }) => {
-  const { failure, isInterrupting, key, outcome, parents, state } = execution
+interface Subject {
+  readonly workflow: Workflow
+  readonly seenAt: Moment | undefined
+}
+
+const Details = ({ execution, seenAt, workflow }: Subject & { readonly execution: ExecutionDetail }) => {
+  const { failure, isInterrupting, key, outcome, parents, stall, state } = execution
   const [cause, ...rest] = failure?.split("\n") ?? []
   return (
     <>
@@ -261,6 +268,9 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
         }}
       />
       {workflow.queue.mayWrite && <Buttons execution={execution} queue={workflow.queue} />}
+      {stall && (
+        <StallForm key={JSON.stringify(stall)} name={nameOf(execution)} {...{ execution, seenAt, stall, workflow }} />
+      )}
       <Timeline execution={execution} workflow={workflow} />
       <Json title="Payload" value={execution.payload} />
       {outcome === "success" && <Json title="Result" value={execution.result} />}
@@ -269,7 +279,7 @@ const Details = ({ execution, workflow }: { readonly execution: ExecutionDetail;
   )
 }
 
-export const ExecutionPanel = ({ back, id, workflow }: { workflow: Workflow; id: string; back: string }) => {
+export const ExecutionPanel = ({ back, id, seenAt, workflow }: Subject & { id: string; back: string }) => {
   const result = useValues({ queue: workflow.queue.name, id }, (admin, question) => admin["Admin.execution"](question))
   return (
     <Panel title={`Execution of ${workflow.name}`} back={back}>
@@ -278,7 +288,7 @@ export const ExecutionPanel = ({ back, id, workflow }: { workflow: Workflow; id:
           execution === null ? (
             <Empty>No execution has the id or the idempotency key “{id}”. It may have expired.</Empty>
           ) : (
-            <Details execution={execution} workflow={workflow} />
+            <Details execution={execution} seenAt={seenAt} workflow={workflow} />
           )
         }
       </Values>

@@ -269,6 +269,7 @@ const OneWorkflow = ({ params, seenAt, workflow }: Omit<BulkProps, "disabled"> &
           key={params.execution}
           workflow={workflow}
           id={params.execution}
+          seenAt={seenAt}
           back={link("workflows", here)}
         />
       )}

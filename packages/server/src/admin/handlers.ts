@@ -202,6 +202,12 @@ const workflowHandlers = (
         Effect.map(Workflows.resumeFailed(found), ({ resumed }) => resumed)
       )
     ),
+  "Admin.releaseExecution": Effect.fnUntraced(function* ({ id, queue, ...seen }: Payload<"Admin.releaseExecution">) {
+    const found = yield* open(queue, "write")
+    return (yield* hasStartedAt(found, id, seen.startedMillis)) && (yield* changeExecution(found, id, seen.release))
+  }),
+  "Admin.releaseStalled": ({ queue, release, ...request }: Payload<"Admin.releaseStalled">) =>
+    bulk.run(request, () => Effect.flatMap(open(queue, "write"), (found) => Workflows.releaseAll(found, release))),
   "Admin.interruptKey": ({ key, queue, ...request }: Payload<"Admin.interruptKey">) =>
     bulk.run(request, () =>
       Effect.flatMap(open(queue, "write"), (found) =>

@@ -75,15 +75,16 @@ export const executionDetail = (
   )
 
 /**
- * Returns whether there was such an execution to change. A resume fails with the reason if there is nothing to run
- * again.
+ * Returns whether there was such an execution to change. A resume or a release that does not apply fails with the
+ * reason.
  */
 export const changeExecution = (
   workflow: Workflows.Found,
   id: string,
-  action: Responses.ExecutionAction,
+  action: Responses.ExecutionAction | Responses.Release,
   request?: Parameters<typeof Workflows.resume>[2]
 ): Effect.Effect<boolean, StoreError, Store> => {
+  if (typeof action === "object") return Effect.as(Workflows.release(workflow, id, action), true)
   if (action === "resume")
     return Effect.flatMap(Workflows.resume(workflow, id, request), ({ idle, isResumed }) =>
       idle === undefined ? Effect.succeed(isResumed) : invalidInput(idle)

@@ -22,6 +22,9 @@ export const textOf = (value: unknown): string =>
 export const escaped = (text: string): string =>
   text.replace(invisible, (character) => (character === "\n" || character === "\t" ? character : escape(character)))
 
+/** Indents a stored text of several lines, such as a stack. */
+export const indented = (text: string, width: number): string => escaped(text).replace(/^/gm, " ".repeat(width))
+
 /** The console of all commands. It always escapes stderr, and escapes stdout only if that is a terminal. */
 export const escapingConsole: Effect.Effect<Console.Console, never, Stdio.Stdio> = Effect.gen(function* () {
   const console = yield* Console.Console

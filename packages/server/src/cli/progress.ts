@@ -14,11 +14,14 @@ const lineOf = (done: number, unit: string, total: number | undefined): string =
   return `${"█".repeat(Math.round(share * widthOfBar)).padEnd(widthOfBar, "░")} ${Math.floor(share * 100)}%  ${figures}`
 }
 
-/** Returns a function that adds to the count of finished work. The line is erased when the scope closes. */
+/**
+ * Returns a function that adds to the count of finished work. It also takes a total that was not known at first. The
+ * line is erased when the scope closes.
+ */
 export const progress = (
   unit: string,
   total?: number
-): Effect.Effect<(count: number) => Effect.Effect<void>, never, Scope.Scope | Stdio.Stdio> =>
+): Effect.Effect<(count: number, total?: number) => Effect.Effect<void>, never, Scope.Scope | Stdio.Stdio> =>
   Effect.gen(function* () {
     const { stderrIsTerminal } = yield* Stdio.Stdio
     if (!(yield* stderrIsTerminal)) return () => Effect.void
@@ -27,11 +30,11 @@ export const progress = (
     // The cursor goes back to the start, so that a logged line replaces this one.
     const show = (text: string) => Effect.sync(() => void process.stderr.write(`\r\x1b[2K${text}\r`))
     yield* Effect.addFinalizer(() => show(""))
-    return (count: number) =>
+    return (count: number, all = total) =>
       Effect.flatMap(Clock.currentTimeMillis, (now) => {
         done += count
         if (now - shownAt < intervalMillis) return Effect.void
         shownAt = now
-        return show(lineOf(done, unit, total))
+        return show(lineOf(done, unit, all))
       })
   })

@@ -46,7 +46,10 @@ const lines = Effect.map(problems, (all) => all.map(problemLine))
 
 const stock = DMap.make("stock", { key: Schema.String, value: Schema.Int })
 const space = StoreTupleSpace.make("render", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
-const Payout = Workflow.make("Payout", { payload: { at: Schema.Number }, idempotencyKey: ({ at }) => String(at) })
+const Payout = Workflow.make("Payout", {
+  payload: { at: Schema.Number },
+  idempotencyKey: ({ at }) => String(at)
+}).annotate(Workflow.CaptureDefects, true)
 
 const payOut = (body: Effect.Effect<void, never, any>, discard = false) =>
   Effect.flatMap(Clock.currentTimeMillis, (at) =>

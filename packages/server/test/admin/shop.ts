@@ -26,7 +26,7 @@ export const Order = Workflow.make("Order", {
 export const Return = Workflow.make("Return", {
   payload: { order: Schema.String },
   idempotencyKey: ({ order }) => order
-})
+}).annotate(Workflow.CaptureDefects, true)
 
 /** The payload of its child differs at each replay. */
 export const Refill = Workflow.make("Refill", {

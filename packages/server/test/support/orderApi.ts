@@ -10,7 +10,7 @@ export const Order = Workflow.make("Order", {
   idempotencyKey: ({ key }) => key,
   success: Schema.Struct({ cents: Schema.BigInt, decision: Schema.String }),
   error: Refused
-})
+}).annotate(Workflow.CaptureDefects, true)
 
 export const Decided = DurableDeferred.make("decision", { success: Schema.String })
 export const signals = { decided: Decided }

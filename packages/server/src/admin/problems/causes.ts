@@ -9,6 +9,8 @@ const maxCauses = 3
 export interface Failures<A> {
   /** The first of them with the commonest cause. */
   readonly example: A
+  /** The first of them for each cause that a message names. */
+  readonly examples: ReadonlyArray<A>
   /** Completes a message about `total` of them, such as "3 dead jobs". `where` names the example. */
   readonly describe: (message: string, total: number, where?: string) => Pick<Problem, "cause" | "detail" | "message">
 }
@@ -22,10 +24,10 @@ export const failuresOf = <A>(all: ReadonlyArray<A>, failureOf: (each: A) => str
     .filter(([cause]) => cause !== undefined)
     .toSorted(([, a], [, b]) => b.length - a.length)
   const example = (first?.[1] ?? all)[0]!
+  const named = others.slice(0, maxCauses - 1)
   const describe: Failures<A>["describe"] = (message, total, where) => {
     const { cause, detail } = causeOf(failureOf(example), where)
     if (first === undefined || first[1].length >= total) return { message, cause, detail }
-    const named = others.slice(0, maxCauses - 1)
     const rest = named.reduce((left, [, { length }]) => left - length, all.length - first[1].length)
     const also = [
       ...named.map(([other, { length }]) => `${number(length)} with: ${other}`),
@@ -39,5 +41,5 @@ export const failuresOf = <A>(all: ReadonlyArray<A>, failureOf: (each: A) => str
       detail: sentences.flat().join(". ") || undefined
     }
   }
-  return { example, describe }
+  return { example, examples: [example, ...named.map(([, [each]]) => each!)], describe }
 }

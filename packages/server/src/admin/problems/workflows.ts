@@ -72,8 +72,19 @@ const sinceLastSleep = ({ id, metadata }: JobFacts["sample"]["active"][number]) 
   }
 }
 
-const whyFailed = (jobs: ReadonlyArray<InspectJobs.FailedJob>, total: number, noun: string) =>
-  failuresOf(jobs, ({ metadata }) => Workflows.whyFailed(metadata)).describe(plural(total, noun), total)
+const whyFailed = Effect.fnUntraced(function* (
+  found: Workflows.Found,
+  list: "failed" | "stalled",
+  jobs: ReadonlyArray<InspectJobs.FailedJob>,
+  total: number
+) {
+  // The error of a stall ends with the command that releases it. With its id, no two stalls would have the same cause.
+  const { describe, examples } = failuresOf(jobs, ({ id, metadata }) =>
+    Workflows.whyFailed(metadata)?.replace(` ${id} --gone `, " --all --gone ")
+  )
+  const stacks = (yield* Effect.forEach(examples, ({ id }) => Workflows.stackOf(found, id))).flatMap((it) => it ?? [])
+  return { list, ...describe(plural(total, `${list} execution`), total), ...(stacks.length > 0 && { stacks }) }
+})
 
 const failedJobs = (queue: string) =>
   Effect.zipWith(InspectJobs.ended(queue, "dead"), InspectJobs.ended(queue, "cancelled"), (dead, cancelled) => [
@@ -90,13 +101,12 @@ const failures = Effect.fnUntraced(function* (
   const failed = counts.failed === 0 ? [] : yield* failedJobs(found.queue)
   const stalled = [...sample.failing, ...retrying]
   const findings: ReadonlyArray<Omit<Finding, "kind"> | false | undefined> = [
-    failed.length > 0 && { level: "error", list: "failed", ...whyFailed(failed, counts.failed, "failed execution") },
+    failed.length > 0 && { level: "error", ...(yield* whyFailed(found, "failed", failed, counts.failed)) },
     Math.min(stalled.length, counts.stalled) > 0 && {
       level: stalled.some(({ metadata }) => InspectJobs.attemptsOf(metadata) >= minAttemptsForError)
         ? "error"
         : "warning",
-      list: "stalled",
-      ...whyFailed(stalled, counts.stalled, "stalled execution")
+      ...(yield* whyFailed(found, "stalled", stalled, counts.stalled))
     },
     defects && {
       level: defects.streak >= manyDefects ? "error" : "warning",

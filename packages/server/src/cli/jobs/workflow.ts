@@ -1,4 +1,4 @@
-/** The command `weft workflow`. It lists, shows, interrupts, resumes and removes the executions of workflows. */
+/** The command `weft workflow`. It shows and changes the executions of workflows, and checks new code against them. */
 import * as Console from "effect/Console"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
@@ -14,13 +14,14 @@ import {
   type ExecutionAction,
   type ExecutionDetail,
   type ExecutionEvent,
-  ExecutionState
+  ExecutionState,
+  type Release
 } from "../../protocol/operators/AdminResponses.ts"
 import { readableNames } from "../collections.ts"
 import { defaultStore, inStore, NothingThere, onlyInNamedLocation, refuse, target } from "../common.ts"
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
-import { printRows, printValue, type Row, table, textOf } from "../output.ts"
+import { indented, printRows, printValue, type Row, table, textOf } from "../output.ts"
 
 const name = Argument.String("workflow").pipe(Argument.withDescription("The name of the workflow"))
 
@@ -42,8 +43,10 @@ const date = (millis: number | undefined) => (millis === undefined ? undefined :
 
 const short = (json: Execution["payload"]) => (json === undefined ? undefined : truncateJson(json))
 
-const waitsOf = ({ key, waitsFor = [], waitsForKey }: Execution) =>
-  waitsForKey ? `key ${key}` : waitsFor.map(({ kind, name }) => `${kind} ${name}`).join(", ") || undefined
+const namesOf = (work: ReadonlyArray<{ readonly kind: string; readonly name: string }> = []) =>
+  work.map(({ kind, name }) => `${kind} ${name}`).join(", ") || undefined
+
+const waitsOf = ({ key, waitsFor, waitsForKey }: Execution) => (waitsForKey ? `key ${key}` : namesOf(waitsFor))
 
 const rowOf = (row: Execution): Row => ({
   id: row.id,
@@ -136,11 +139,13 @@ const eventRow = ({ attempt = 1, child, endMillis, kind, name, outcome, startMil
 })
 
 const printDetail = Effect.fnUntraced(function* (found: ExecutionDetail) {
-  const { failures, isInterrupting, parents, timeline } = found
+  const { failures, isInterrupting, parents, stall, timeline } = found
   const fields = {
     ...rowOf(found),
     payload: found.payload,
     failure: found.failure,
+    newWork: namesOf(stall?.next && [stall.next]),
+    passed: namesOf(stall?.passed),
     nextRun: date(found.nextMillis),
     interrupt: isInterrupting ? "was requested" : undefined,
     owed: found.owed.join(", ") || undefined,
@@ -153,7 +158,7 @@ const printDetail = Effect.fnUntraced(function* (found: ExecutionDetail) {
   const [last] = failures
   if (last === undefined || found.failure === undefined) return
   const ended = `${last.isCrash ? "crashed" : "failed"} at ${dateOf(last.finishedMillis)} in ${textOf(last.worker)}`
-  yield* Console.log(`\nThe last run ${ended}:\n${(last.cause || last.message).replace(/^/gm, "  ")}`)
+  yield* Console.log(`\nThe last run ${ended}:\n${indented(last.cause || last.message, 2)}`)
 })
 
 const show = Command.make(
@@ -186,7 +191,7 @@ const findExecution = Effect.fnUntraced(function* (workflow: Workflows.Found, te
 const change = Effect.fnUntraced(function* (
   workflow: Workflows.Found,
   executions: ReadonlyArray<string>,
-  action: ExecutionAction,
+  action: ExecutionAction | Release,
   { json, store }: { readonly json: boolean; readonly store: string },
   request?: Parameters<typeof changeExecution>[3]
 ) {
@@ -285,6 +290,60 @@ const resume = Command.make(
   }, inStore)
 ).pipe(Command.withDescription("Runs failed or stalled executions again, from the step that failed. Prints their ids"))
 
+const release = Command.make(
+  "release",
+  {
+    ...target,
+    name,
+    executions: Argument.atLeast(execution, 0),
+    all: toggle("all", "Releases all executions that have stalled at that work, and prints how many"),
+    gone: Flag.String("gone").pipe(
+      Flag.withDescription("The code no longer has the work with this name, so the new work runs. Can be repeated"),
+      Flag.atLeast(0)
+    ),
+    from: optional(Flag.String("renamed"), "The old name of work that the code has renamed. It keeps its result"),
+    to: optional(Flag.String("to"), "With --renamed, the new name")
+  },
+  Effect.fnUntraced(function* ({ all, executions, from, gone, json, name, store, to }) {
+    if (all === executions.length > 0)
+      return yield* refuse("Specify either executions or --all, and repeat --gone for each name. Nothing was released.")
+    if (Option.isSome(from) === gone.length > 0 || Option.isSome(from) !== Option.isSome(to))
+      return yield* refuse("Specify either --gone, or --renamed with --to. Nothing was released.")
+    yield* onlyInNamedLocation
+    const workflow = yield* open(name)
+    const request = Option.match(Option.all({ from, to }), {
+      onNone: () => ({ gone }),
+      onSome: (renamed) => ({ renamed })
+    })
+    if (!all) return yield* change(workflow, executions, request, { json, store })
+    const count = yield* Workflows.releaseAll(workflow, request)
+    if (count > 0) return yield* printValue(json, count)
+    return yield* new NothingThere({
+      message:
+        "No execution has stalled at that work. Nothing was released. An execution stalls only when it next runs."
+    })
+  }, inStore)
+).pipe(Command.withDescription("Lets executions continue whose code has passed over earlier work. Prints their ids"))
+
+const check = Command.make(
+  "check",
+  {
+    ...target,
+    module: Flag.String("module").pipe(
+      Flag.withDescription("A module that exports `workflows`, a Layer of their `toLayer`s with their services")
+    )
+  },
+  Effect.fnUntraced(function* ({ json, module }) {
+    // The import is dynamic, so that other commands don't have to load Effect's workflows.
+    const { checkWorkflows } = yield* Effect.promise(() => import("./checkWorkflows.ts"))
+    yield* checkWorkflows(module, json)
+  }, inStore)
+).pipe(
+  Command.withDescription(
+    "Replays the open executions against new code, and runs no step. Exit code 3 if any would stop"
+  )
+)
+
 const remove = Command.make(
   "remove",
   { ...target, name, executions: Argument.atLeast(execution, 1) },
@@ -299,6 +358,6 @@ const remove = Command.make(
 )
 
 export const workflow = Command.make("workflow").pipe(
-  Command.withDescription("Lists, shows, interrupts, resumes and removes the executions of workflows"),
-  Command.withSubcommands([onlyReads(list), onlyReads(show), interrupt, resume, remove])
+  Command.withDescription("Shows and changes the executions of workflows, and checks new code against them"),
+  Command.withSubcommands([onlyReads(list), onlyReads(show), onlyReads(check), interrupt, resume, release, remove])
 )

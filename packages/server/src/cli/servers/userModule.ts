@@ -62,17 +62,24 @@ const servicesOf = (
     return services
   }).pipe(Layer.effectContext)
 
+/** Returns the exports of a module. */
+export const importModule = (
+  file: string,
+  invalid: Invalid
+): Effect.Effect<Readonly<Record<string, unknown>>, StoreError> =>
+  Effect.tryPromise({
+    try: () => import(pathToFileURL(path.resolve(file)).href),
+    catch: (error) =>
+      invalid(`The module ${file} can't be loaded: ${String(error)}`, "Check it by running it with node")
+  })
+
 /**
  * Returns the members that a module offers: those of its default export, or else its named exports. It leaves out
  * everything else, such as Schemas. `layer` has their services.
  */
 export const loadModule = Effect.fnUntraced(function* (file: string, outcome = "The server was not started") {
   const invalid: Invalid = (why, advice) => invalidInput(`${why}. ${outcome}. ${advice}`)
-  const exports: Readonly<Record<string, unknown>> = yield* Effect.tryPromise({
-    try: () => import(pathToFileURL(path.resolve(file)).href),
-    catch: (error) =>
-      invalid(`The module ${file} can't be loaded: ${String(error)}`, "Check it by running it with node")
-  })
+  const exports = yield* importModule(file, invalid)
   const offered = exports["default"] ?? exports
   const members = Object.entries(offered).filter(([, handle]) => memberOf(handle) !== undefined)
   if (members.length === 0) {

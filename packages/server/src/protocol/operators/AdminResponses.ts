@@ -58,7 +58,9 @@ export const Problem = Struct({
   cause: optional(Text),
   message: Text,
   /** The process, the outer errors, or what to do. */
-  detail: optional(Text)
+  detail: optional(Text),
+  /** For a workflow, the errors with their stacks: of one execution for each cause in the message that is a defect. */
+  stacks: optional(List(Text))
 })
 export type Problem = typeof Problem.Type
 
@@ -315,6 +317,22 @@ export const ExecutionEvent = Struct({
 })
 export type ExecutionEvent = typeof ExecutionEvent.Type
 
+const work = { kind: Literals(["step", "sleep", "signal", "race", "child", "item"]), name: Text }
+
+/**
+ * The work of an execution that its code has `passed` over, and the new work at that place. Without `next`, the code
+ * fails there. `mayBeRenamed`: the new work can take over that result.
+ */
+export const Stall = Struct({ passed: List(Struct({ ...work, mayBeRenamed: Flag })), next: optional(Struct(work)) })
+export type Stall = typeof Stall.Type
+
+/** What has become of the work that was passed over, as in `WeftWorkflow.release`. */
+export const Release = Schema.Union([
+  Struct({ gone: List(Text) }),
+  Struct({ renamed: Struct({ from: Text, to: Text }) })
+])
+export type Release = typeof Release.Type
+
 export const ExecutionDetail = Struct({
   ...Execution.fields,
   /** The execution's value, or its error. */
@@ -323,6 +341,7 @@ export const ExecutionDetail = Struct({
   backoffs: optional(List(Struct({ step: Text, attempt: Num, error: optional(Json), untilMillis: Num }))),
   /** Set if a resume must name one of these steps. `none` repeats no step. */
   steps: optional(List(Text)),
+  stall: optional(Stall),
   /** Set if a child's payload was refused, so that a resume may keep the stored one. */
   canKeepPayload: optional(Flag),
   /**

@@ -170,6 +170,14 @@ export class AdminRpcs extends RpcGroup.make(
   ),
   /** Returns the number of executions that were resumed. Skips those that need the name of a step. */
   rpcWithPayload("Admin.resumeFailed", { queue, ...bulk }, Schema.Number),
+  /** Refuses an execution that has not stalled at that work. `startedMillis` and the result are as for a change. */
+  rpcWithPayload(
+    "Admin.releaseExecution",
+    { queue, id, release: Responses.Release, startedMillis: Schema.optional(Schema.Number) },
+    Schema.Boolean
+  ),
+  /** Releases the executions that have stalled at that work, and returns how many. */
+  rpcWithPayload("Admin.releaseStalled", { queue, release: Responses.Release, ...bulk }, Schema.Number),
   /** Interrupts the open executions of a key, and returns how many. */
   rpcWithPayload("Admin.interruptKey", { queue, key: Schema.String, ...bulk }, Schema.Number),
   /** `null` if this server knows no such bulk action of the caller, as after a restart. */
