@@ -11,6 +11,7 @@ import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
+import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import * as Struct from "effect/Struct"
@@ -21,7 +22,7 @@ import type { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import { checkOptions } from "@weft/domain/internal/client"
 import { denied, hasCode, invalidInput } from "@weft/domain/internal/errors"
-import { findExecution, ownExecutions, WorkflowSkipped } from "@weft/domain/internal/workflowsForClients"
+import { findExecution, ownExecutions } from "@weft/domain/internal/workflowsForClients"
 import { Store } from "@weft/domain/Store"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -99,7 +100,7 @@ const localOf = (workflow: Workflow.AnyWithProps, signals: Signals, allows?: All
       if (Exit.isSuccess(exit)) return Result.succeed(exit.value)
       const error = Cause.findErrorOption(exit.cause)
       if (Option.isSome(error)) return yield* Effect.result(redact(error.value))
-      if (Cause.squash(exit.cause) instanceof WorkflowSkipped) {
+      if (Predicate.isTagged(Cause.squash(exit.cause), "WorkflowSkipped")) {
         const message = `${nameOf(id)} was skipped, because its open key was full. It has not run. To try again, use another idempotency key`
         return yield* new NoWorkflowResult({ id, state: "interrupted", isSkipped: true, message })
       }

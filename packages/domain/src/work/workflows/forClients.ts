@@ -15,8 +15,6 @@ import { exitOf } from "./results.ts"
 import { type Ref, withPayload } from "./stored/entries.ts"
 import { jsonCodec } from "./stored/outcomes.ts"
 
-export { WorkflowSkipped } from "./results.ts"
-
 /** The executions of the caller's engine. A call is one transaction, so they must be in the caller's store. */
 export const ownExecutions = Effect.gen(function* () {
   const shared = engines.get(yield* WorkflowEngine)

@@ -2,6 +2,7 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
+import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
 import { describeCause, messageOf } from "../../../data/leases/describeCause.ts"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
@@ -11,7 +12,7 @@ import { wakesByItself } from "../run/Coroutine.ts"
 import { canStart } from "../run/decisions/waitStatus.ts"
 import { defectsOf, isInterruptedChild } from "../run/defects.ts"
 import { runDry } from "../run/phases.ts"
-import { causeOf, cureOf, PassedOver } from "../run/stalls.ts"
+import { causeOf, cureOf, isPassedOver } from "../run/stalls.ts"
 import type { Wait } from "../run/Wait.ts"
 import { endOfDryRun, type WorkflowRun } from "../run/WorkflowRun.ts"
 import type { Stall } from "../stored/entries.ts"
@@ -76,13 +77,13 @@ const ofFunction = (run: WorkflowRun, exit: AnyExit | undefined): Judgement => {
 /** Judges the error with which a run's job would fail. These errors end with their advice. */
 const ofError = (run: WorkflowRun, cause: Cause.Cause<unknown>): Judgement => {
   const error = Cause.squash(cause)
-  if (error instanceof PassedOver) return ofStall(run, error.stall, error.wait)
+  if (isPassedOver(error)) return ofStall(run, error.stall, error.wait)
   if (error === endOfDryRun) return unknown("it changes another execution outside a step, which the check does not do")
   const text = messageOf(cause)
     .replace(/^.*? has (stalled, because|failed, and waits [^.]*\.) /, "")
     .replaceAll(run.ref[1], "ID")
   const [what, cure = "Fix that before you deploy"] = text.split(". Nothing is lost. ")
-  return { verdict: error instanceof WorkflowFailed ? "throws" : "stalls", cause: what!, cure }
+  return { verdict: Predicate.isTagged(error, "WorkflowFailed") ? "throws" : "stalls", cause: what!, cure }
 }
 
 const replay = Effect.fnUntraced(function* (code: Replayable, run: WorkflowRun, payload: object, hasHalted: boolean) {

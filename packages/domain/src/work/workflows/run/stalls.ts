@@ -48,7 +48,7 @@ export const cureOf = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait, t
 }
 
 /** The error of a run that has passed over work. It leaves the job to workers with other code. */
-export class PassedOver extends UnreadableWork {
+class PassedOver extends UnreadableWork {
   readonly stall: Stall
   readonly wait: Wait | undefined
 
@@ -58,6 +58,9 @@ export class PassedOver extends UnreadableWork {
     this.wait = wait
   }
 }
+
+/** A type id of its own would replace that of `UnreadableWork`. */
+export const isPassedOver = (error: unknown): error is PassedOver => UnreadableWork.is(error) && "stall" in error
 
 /** Stores a stall for a later release, and fails. It stores no other change, which may be the work of a broken deploy. */
 export const stallAt = (run: WorkflowRun, passed: ReadonlyArray<string>, wait?: Wait) => {
