@@ -28,10 +28,10 @@ export interface Frame {
 export const framesOf = (fiber: AnyFiber): ReadonlyArray<Frame> =>
   (fiber as FiberInternals)._stack?.filter((frame): frame is Frame => typeof frame.payload === "function") ?? []
 
-/** Whether a fiber is in a finalizer, such as `ensuring` or `onError`, after a failure or an interruption. */
-export const isCleaningUp = (fiber: AnyFiber): boolean =>
+/** Whether a fiber is in a finalizer, such as `ensuring` or `onError`, after a failure or an interruption that `counts`. */
+export const isCleaningUp = (fiber: AnyFiber, counts: (exit: AnyExit) => boolean = Exit.isFailure): boolean =>
   !isInterruptible(fiber) &&
-  (fiber as FiberInternals)._stack?.some(({ payload }) => Exit.isExit(payload) && Exit.isFailure(payload)) === true
+  (fiber as FiberInternals)._stack?.some(({ payload }) => Exit.isExit(payload) && counts(payload)) === true
 
 export const countFinalizers = ({ state }: Scope.Scope): number =>
   state._tag === "Open" ? (state.finalizers?.size ?? 1) : 0

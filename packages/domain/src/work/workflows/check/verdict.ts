@@ -9,7 +9,7 @@ import type { AnyExit } from "../../../stm/interop/compensations.ts"
 import { contextOf } from "../functionContext.ts"
 import { decodePayload, detectPatches, load, type Replayable } from "../handleJob.ts"
 import { wakesByItself } from "../run/Coroutine.ts"
-import { canStart } from "../run/decisions/waitStatus.ts"
+import { canStart, dueOf } from "../run/decisions/waitStatus.ts"
 import { defectsOf, isInterruptedChild } from "../run/defects.ts"
 import { runDry } from "../run/phases.ts"
 import { causeOf, cureOf, isPassedOver } from "../run/stalls.ts"
@@ -45,14 +45,17 @@ const ofStall = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait): Judgem
 
 /** Judges a run that has stopped where a worker would start work or wait. */
 const ofPause = (run: WorkflowRun): Judgement => {
-  const { coroutines, unclaimed } = run
+  const { coroutines, journal, unclaimed } = run
   const waits = [...run.waits.values()]
   if (coroutines.absent().some((it) => it.isAwaited && wakesByItself(it)))
     return unknown("a promise outside a step has not settled in time", "Put that promise into a step")
   const [passed] = [undefined, ...waits].flatMap((wait) => unclaimed.passedOver(wait?.coroutine))
-  // A plain step may have nested work, and the code behind an added step may come to the rest.
+  // A plain step may have nested work, and the code behind an added step may come to the rest. So may the code behind a
+  // short sleep that begins anew, because its worker has stopped before it stored that sleep.
   const mayClaim = (wait: Wait) =>
-    (wait.work?._tag === "plain" && canStart(run, wait)) || unclaimed.isMarked("added", wait.label)
+    (wait.work?._tag === "plain" && canStart(run, wait)) ||
+    unclaimed.isMarked("added", wait.label) ||
+    (dueOf(run, wait) !== undefined && !journal.loaded.some(([key]) => key[2] === "clock" && key[3] === wait.name))
   const hasInside = ({ label }: Wait) => unclaimed.all.some(({ around }) => around.includes(label))
   const blocker = passed === undefined ? waits.find(hasInside) : waits.find(mayClaim)
   if (blocker !== undefined)

@@ -13,8 +13,10 @@
  * - It followed an outcome which a resume has reset or kept, and the run has come to that outcome.
  * - It is the step of a taken patch, and the run has come to what follows the patch.
  */
+import * as Context from "effect/Context"
 import * as Exit from "effect/Exit"
-import { isCleaningUp } from "../../../stm/interop/compensations.ts"
+import { SuspendOnFailure } from "effect/workflow/Workflow"
+import { type AnyExit, isCleaningUp } from "../../../stm/interop/compensations.ts"
 import {
   afterInterrupt,
   type Begun,
@@ -37,9 +39,9 @@ interface Run extends RunState {
   readonly uses: ReadonlyMap<string, number>
 }
 
-const isInCleanup = ({ fiber, parent, step }: Coroutine): boolean => {
+const isInCleanup = ({ fiber, parent, step }: Coroutine, counts?: (exit: AnyExit) => boolean): boolean => {
   const outer = parent ?? step?.coroutine
-  return isCleaningUp(fiber) || (outer !== undefined && isInCleanup(outer))
+  return isCleaningUp(fiber, counts) || (outer !== undefined && isInCleanup(outer, counts))
 }
 
 /** A sleep is stored as a step or as a signal, depending on `InMemoryThreshold`. */
@@ -64,17 +66,20 @@ export class UnclaimedWork {
     this.run = run
   }
 
-  private phaseOf(coroutine: Coroutine | undefined): string | undefined {
+  private phaseOf(coroutine: Coroutine | undefined, counts?: (exit: AnyExit) => boolean): string | undefined {
     const { state } = this.run
     if (state._tag === "finalizing") return state.compensates
-    if (state._tag === "running") return coroutine && isInCleanup(coroutine) ? inCleanup : inFunction
+    if (state._tag === "running") return coroutine && isInCleanup(coroutine, counts) ? inCleanup : inFunction
     return state._tag === "unwinding" ? afterInterrupt : undefined
   }
 
   /** Records where work begins, unless that is the function's own code. A crash may lose the event that also says so. */
   noteStart(kind: Kind, name: string, coroutine: Coroutine): void {
-    const { journal, nowMillis } = this.run
-    const [{ path }, phase] = [coroutine, this.phaseOf(coroutine) ?? inFunction]
+    const { instance, journal, nowMillis } = this.run
+    // Fixed code need not come to the cleanup after a bug. A typed error is no bug, unless it may wait for a resume.
+    const halts = Context.get(instance.workflow.annotations, SuspendOnFailure)
+    const mayBeFixed = (exit: AnyExit) => Exit.isFailure(exit) && (halts || Exit.hasDies(exit) || !Exit.hasFails(exit))
+    const [{ path }, phase] = [coroutine, this.phaseOf(coroutine, mayBeFixed) ?? inFunction]
     // The entry of a step shows the other phases.
     const isPhaseKnown = phase === inFunction || (kind === "step" && phase !== inCleanup)
     const label = labelOfWork(kind, name)
@@ -82,6 +87,9 @@ export class UnclaimedWork {
     const { at, value } = journal.get("awaited", label) ?? { at: nowMillis, value: null }
     if (value?.around === undefined)
       journal.put("awaited", label, { at, value: { ...value, phase, around: path.map(labelIn) } }, "later")
+    // After a kill, nothing else shows that the steps around it have begun.
+    for (const outer of path.map(labelIn))
+      if (!journal.has("awaited", outer)) journal.put("awaited", outer, { at: nowMillis, value: null }, "later")
     if (coroutine.step === undefined) return
     for (const { fiber, parent } of coroutine.ancestry)
       if (parent !== undefined) fiber.addObserver((exit) => Exit.hasInterrupts(exit) && this.noteLoss(label, coroutine))

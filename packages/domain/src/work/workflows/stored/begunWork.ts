@@ -82,7 +82,7 @@ export const begunWork = (
   // A race has no place of its own on record. Nor has the nested work of 8045a955e, but it is in the history.
   const nested = [...journal.all("awaited")].map(([label, { value }]) => [...(value?.around ?? []), label])
   const places = new Map<string, ReadonlyArray<string>>()
-  for (const path of [...journal.paths, ...nested.filter((it) => it.length > 1)])
+  for (const path of [...nested.filter((it) => it.length > 1), ...journal.paths])
     for (const [depth, label] of path.entries()) places.set(labelOfWork(...splitLabel(label)), path.slice(0, depth))
   const steps = [...journal.all("step").values()]
   const startedBySteps = new Set(steps.flatMap(({ children = [] }) => children.map((it) => labelOf("signal", it))))
@@ -103,7 +103,9 @@ export const begunWork = (
       // A race without waits has none either. If each replay runs it anyway, a rename repeats nothing more.
       if (around === undefined && entry.mustReplay === true && isWork(label)) return []
       const phase = entry.compensates ?? (entry.isAfterInterrupt ? afterInterrupt : (place?.phase ?? inFunction))
-      return around?.some(isFinished) ? [] : { ...each, phase, around: around ?? [] }
+      // After a deploy, the work may have ended in another step than it has begun in.
+      const isInFinished = [around, places.get(label)].some((it) => it?.some(isFinished))
+      return isInFinished ? [] : { ...each, phase, around: around ?? [] }
     })
     .sort((a, b) => a.entry.at - b.entry.at)
 }

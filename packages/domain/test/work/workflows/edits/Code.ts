@@ -118,4 +118,6 @@ const linesOf = ({ before, blocks, id, kind, ...rest }: Node): ReadonlyArray<str
 ]
 
 export const print = ({ code, ...rest }: Story): string =>
-  [...code.body.flatMap(linesOf), code.fails ? "fails" : "succeeds", JSON.stringify(rest)].join("\n").replaceAll('"', "")
+  [...code.body.flatMap(linesOf), code.fails ? "fails" : "succeeds", JSON.stringify(rest)]
+    .join("\n")
+    .replaceAll('"', "")

@@ -41,9 +41,13 @@ export class Model implements Observer {
   readonly log: Array<string> = []
   /** What has happened since the latest deploy. */
   since = { runs: 0, begins: 0, throws: 0 }
+  /** Whether the function has come to its last line. */
+  hasEnded = false
+  /** Whether a release runs the code, and not the working tree. */
+  isOfRelease = false
   private readonly now: () => number
   private sites: ReadonlyArray<Site> = []
-  private readonly entered = new Set<number>()
+  readonly entered = new Set<number>()
   private readonly returned = new Set<number>()
   /** The result of each finished step or child, and the latest start of each. */
   private readonly results = new Map<number, unknown>()
@@ -53,7 +57,6 @@ export class Model implements Observer {
   private earlier = { entered: new Set<number>(), past: new Map<number, Site>() }
   /** The work that an operator has called gone, or whose branch has lost inside a step. */
   private readonly excused = new Set<number>()
-  private hasEnded = false
   private count = 0
 
   constructor(now: () => number) {
@@ -75,7 +78,11 @@ export class Model implements Observer {
   }
 
   notePast(test: (site: Site) => boolean): void {
-    for (const site of this.sites.filter(test)) if (!this.past.has(site.node.id)) this.past.set(site.node.id, site)
+    for (const site of this.sites.filter(test)) {
+      // Code need not repeat the cleanup after a bug or an interruption. No release records what a cleanup follows.
+      const mayBeLeft = this.since.throws > 0 || this.isOfRelease || parentsOf(site, "race", "raceFirst", "abort")[0]
+      if (!(mayBeLeft && handlerOf(site, "ensuring", "onError"))) this.past.getOrInsert(site.node.id, site)
+    }
   }
 
   deploy({ body }: Code): void {
@@ -104,7 +111,8 @@ export class Model implements Observer {
     this.note(`begins ${name}/${attempt}`)
     const isChild = is(node, "child")
     if (!isChild) this.since.begins++
-    const isRepeat = this.results.has(id) || attempt < (last?.attempt ?? 0) || (isChild && name !== (last?.name ?? name))
+    const isRepeat =
+      this.results.has(id) || attempt < (last?.attempt ?? 0) || (isChild && name !== (last?.name ?? name))
     const mayRepeat = last?.name !== name && this.mayBeRepeated(id)
     this.expect(!isRepeat || mayRepeat, "finished work is not repeated", name)
     if (mayRepeat) this.results.delete(id)
@@ -164,7 +172,7 @@ export class Model implements Observer {
       // Each replay of the new work's step comes to these.
       const isInSight = parentsOf(old, "step", "transaction", "race").every(isAround)
       const isSamePhase = handlerOf(old, "undo")?.id === handlerOf(site, "undo")?.id
-      if (!isInSight || !isSamePhase || handlerOf(old, "ensuring", "onError")) continue
+      if (!isInSight || !isSamePhase) continue
       if (now === undefined) this.expect(false, "nothing new begins after removed work", detail)
       else this.expect(!isBefore(site, now), "no new work runs before past work", detail)
     }

@@ -20,7 +20,18 @@ import {
 import { hasMarker, replace } from "./edit.ts"
 
 const leaves = ["step", "step", "step", "transaction", "transaction", "sleep", "sleep", "signal", "child"] as const
-const composites = ["step", "step", "step", "all", "race", "raceFirst", "abort", "ensuring", "onError", "catch"] as const
+const composites = [
+  "step",
+  "step",
+  "step",
+  "all",
+  "race",
+  "raceFirst",
+  "abort",
+  "ensuring",
+  "onError",
+  "catch"
+] as const
 
 /** Weft refuses a compensation inside a step. `varies`: the innermost step is annotated. */
 interface Where {
@@ -126,7 +137,9 @@ export const storyOf = (seed: number): Story => {
   const body = [...main, ...(random.chance(0.8) ? [generator.leaf("sleep"), generator.leaf("step")] : [])]
   const code = { body, fails: random.chance(nodesIn(body).some((node) => is(node, "undo")) ? 0.5 : 0.1) }
   const edit = editOf(random, generator, code)
-  const nodes = sitesIn(body.slice(0, main.length + 1)).filter((it) => isNamed(it.node) && (code.fails || !handlerOf(it, "undo")))
+  const nodes = sitesIn(body.slice(0, main.length + 1)).filter(
+    (it) => isNamed(it.node) && (code.fails || !handlerOf(it, "undo"))
+  )
   // The later of two draws, so that most deploys find some work done. A commit takes 2 ms.
   const point = (): Point => ({
     node: Math.max(random.pick(nodes).node.id, random.pick(nodes).node.id),

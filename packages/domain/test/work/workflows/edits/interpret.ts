@@ -9,12 +9,16 @@ import type * as FarStore from "../../../support/FarStore.ts"
 import type { WorkflowEngine } from "effect/workflow/WorkflowEngine"
 import { type Block, type Code, is, type Node } from "./Code.ts"
 
-/** The modules of one version of Weft. */
-export interface Weft {
-  readonly DSet: typeof DSet
-  readonly FarStore: typeof FarStore
-  readonly WeftWorkflow: typeof WeftWorkflow
-}
+/** Takes the modules of one version of Weft. `committed` gets an id and a unique number from each transaction. */
+export const weftOf = (sets: typeof DSet, stores: typeof FarStore, workflows: typeof WeftWorkflow) => ({
+  /** Whether the journal says in which step or cleanup some work has begun. */
+  recordsPlaces: true,
+  FarStore: stores,
+  WeftWorkflow: workflows,
+  engine: workflows.layer({ grace: 100, keep: Infinity }),
+  committed: sets.make("committed", { value: Schema.Tuple([Schema.Int, Schema.Int]) })
+})
+export type Weft = ReturnType<typeof weftOf>
 
 /** What the code can see of its own progress. */
 export interface Observer {
@@ -34,11 +38,10 @@ type Part<A = unknown> = Effect.Effect<A, unknown, any>
 const any = { success: Schema.Any, error: Schema.Any }
 const key = "a"
 
-export const workflowOf = (name: string) => Workflow.make(name, { ...any, payload: {}, idempotencyKey: () => key })
+const makeWorkflow = (name: string) => Workflow.make(name, { ...any, payload: {}, idempotencyKey: () => key })
+const workflows = new Map<string, ReturnType<typeof makeWorkflow>>()
+const workflowOf = (name: string) => workflows.getOrInsertComputed(name, makeWorkflow)
 export const Order = workflowOf("Order")
-
-/** Has the id, and a unique number, for each transaction that has committed. */
-export const committedOf = ({ DSet }: Weft) => DSet.make("committed", { value: Schema.Tuple([Schema.Int, Schema.Int]) })
 
 const beforeOf = (nodes: Block) => {
   const groups = Object.groupBy(nodes, ({ kind }) => (kind === "transaction" ? "step" : kind))
@@ -83,7 +86,7 @@ class Interpreter {
       const unique = this.observer.begins(node, attempt)
       if (millis > 0) yield* Effect.sleep(millis)
       yield* this.block(blocks[0] ?? [], unique)
-      if (is(node, "transaction")) yield* Effect.orDie(committedOf(this.weft).add([id, unique]))
+      if (is(node, "transaction")) yield* Effect.orDie(this.weft.committed.add([id, unique]))
       return attempt > failures ? unique : yield* Effect.fail("declined")
     })
     let activity = Activity.make({ name: name!, ...any, execute })

@@ -15,15 +15,13 @@ export const describeFault = async (story: Story, first: Weft): Promise<string> 
   return [`Broken: ${faults[0]!.law} (${faults[0]!.detail})`, print(story), ...log].join("\n")
 }
 
-/** Returns what the stories have come to. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds. */
-export const judge = async (first: Weft, file: string, usualCount: number): Promise<ReadonlySet<string>> => {
+/** `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds. */
+export const judge = async (first: Weft, file: string, usualCount: number): Promise<void> => {
   const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : usualCount))
-  const [from, all] = [chooseSeed(), new Set<string>()]
+  const from = chooseSeed()
   for (let seed = from; seed < from + count; seed++) {
-    const { faults, tags } = await play(storyOf(seed), first)
+    const { faults } = await play(storyOf(seed), first)
     const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run ${file}`
     if (faults.length > 0) assert.fail(`${replay}\n${await describeFault(storyOf(seed), first)}`)
-    for (const tag of tags) all.add(tag)
   }
-  return all
 }

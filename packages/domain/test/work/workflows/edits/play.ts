@@ -9,19 +9,32 @@ import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import * as DSet from "../../../../src/data/collections/DSet.ts"
 import * as Sessions from "../../../../src/data/sessions/Sessions.ts"
 import type { Store } from "../../../../src/stm/store/Store.ts"
+import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
 import { Sim } from "../../../../testing/Sim.ts"
 import * as FarStore from "../../../support/FarStore.ts"
 import { withoutReports } from "../../../support/withoutReports.ts"
-import { type Block, type Code, is, isRace, type Node, nodesIn, type Point, type Story } from "./Code.ts"
+import {
+  type Block,
+  type Code,
+  handlerOf,
+  is,
+  isRace,
+  type Node,
+  nodesIn,
+  parentsOf,
+  type Point,
+  sitesIn,
+  type Story
+} from "./Code.ts"
 import { edited, hasMarker, newNameOf } from "./edit.ts"
-import { committedOf, layerOf, type Observer, Order, type Weft } from "./interpret.ts"
+import { layerOf, type Observer, Order, type Weft, weftOf } from "./interpret.ts"
 import { Model } from "./Model.ts"
 
-export const current: Weft = { DSet, FarStore, WeftWorkflow }
+export const current: Weft = weftOf(DSet, FarStore, WeftWorkflow)
 
-const [leaseMillis, pollMillis] = [3_000, 400]
+const leaseMillis = 3_000
 /** A point that the code has not passed after this time lies in a branch that has lost. */
 const pointMillis = 12_000
 /** An execution that has neither ended nor stopped after this time never will. */
@@ -43,6 +56,8 @@ class World {
   private readonly server = MemoryBackend.make()
   /** The nodes of all versions of the code. */
   private readonly nodes: Block
+  /** The names of the work inside a step or a cleanup that a release has come to, if it records no places. */
+  private readonly unplaced = new Set<string>()
   private weft: Weft
   private code: Code
   private call!: Call
@@ -56,6 +71,7 @@ class World {
     this.weft = first
     this.code = story.code
     this.model = new Model(() => sim.elapsedMillis)
+    this.model.isOfRelease = first !== current
     const all = nodesIn([...story.code.body, ...edited(story.code, story.edit, false).body])
     this.nodes = [...new Map(all.map((node) => [node.name ?? node.id, node])).values()]
   }
@@ -64,7 +80,7 @@ class World {
   private connect() {
     return Effect.gen({ self: this }, function* () {
       const { run } = yield* this.weft.FarStore.openProcess(this.server)
-      const engine = yield* run(Layer.build(this.weft.WeftWorkflow.layer()))
+      const engine = yield* run(Layer.build(this.weft.engine))
       this.call = (self) => run(Effect.provide(self, engine))
     })
   }
@@ -73,7 +89,8 @@ class World {
     const { model } = this
     const reach = (on: Point["on"], { id }: Node) => {
       const { done, point } = this.trigger ?? {}
-      if (point !== undefined && (id > point.node || (id === point.node && on === point.on))) Deferred.doneUnsafe(done!, Effect.void)
+      if (point !== undefined && (id > point.node || (id === point.node && on === point.on)))
+        Deferred.doneUnsafe(done!, Effect.void)
     }
     const ifAlive =
       <A extends Array<any>>(note: (...given: A) => unknown) =>
@@ -97,7 +114,7 @@ class World {
     const clock: Clock.Clock = { ...sim.clock, sleep: (duration) => Effect.andThen(sim.clock.sleep(duration), ifAlive) }
     const children = this.nodes.filter((node) => is(node, "child"))
     const workflows = layerOf(weft, code, children, this.observerOf(worker))
-    const layer = Layer.provide(workflows, weft.WeftWorkflow.layer({ grace: 100 }))
+    const layer = Layer.provide(workflows, weft.engine)
     const work = Effect.flatMap(weft.FarStore.openProcess(weft.FarStore.remote(server)), ({ run }) =>
       run(Layer.launch(layer))
     ).pipe(Effect.scoped, Effect.provideService(Clock.Clock, clock))
@@ -137,28 +154,23 @@ class World {
     )
   }
 
-  /** The state `stalled` also follows a kill, and lasts into the run that overcomes the stall. */
-  private hasStalled({ state }: Seen) {
-    if (state !== "stalled" || this.weft !== current || this.model.since.runs === 0) return Effect.succeed(false)
-    return Effect.map(
-      this.call(found!.executions.find(["Order", this.id])),
-      ({ job }) => job?.state === "delayed" && /has stalled/.test(`${job.failure}`)
-    )
+  /** A job also fails after a kill, and keeps its failure until the next run has ended. */
+  private hasStopped() {
+    return Effect.map(found!.executions.find(["Order", this.id]), ({ job, result }) => {
+      const hasStalled = job?.state === "delayed" && /has stalled/.test(`${job.failure}`) && this.model.since.runs > 0
+      return result !== undefined || job?.state === "dead" || hasStalled
+    })
   }
 
   /** Returns once the execution has ended, has failed, or has stalled because of its code. */
   private untilStopped() {
-    return Effect.gen({ self: this }, function* () {
-      for (let waited = 0; waited < maxMillis; waited += pollMillis) {
-        const seen: Seen = yield* Effect.delay(this.look(), pollMillis)
-        if (seen.state === "ended" || seen.state === "failed" || (yield* this.hasStalled(seen))) return seen
-      }
-      return yield* Effect.fail("The execution hangs")
-    })
+    const stopped = this.call(Tx.transact(Effect.flatMap(this.hasStopped(), Tx.check)))
+    const orElse = () => Effect.fail("The execution hangs")
+    return Effect.andThen(Effect.timeoutOrElse(stopped, { duration: maxMillis, orElse }), this.look())
   }
 
   private commits() {
-    return Effect.map(this.call(committedOf(this.weft).values()), (all) => all.map(([id]) => id))
+    return Effect.map(this.call(this.weft.committed.values()), (all) => all.map(([id]) => id))
   }
 
   /** Checks the code, and starts a worker with it. The last worker has ended. */
@@ -171,12 +183,24 @@ class World {
         ({ node, path }) =>
           commits.includes(node.id) || (isAwaited(node) && !path.some(({ parent }) => parent && isRace(parent)))
       )
-      if (this.weft !== current) yield* Effect.andThen(Effect.succeed((this.weft = current)), this.connect())
+      if (this.weft !== current) yield* this.upgrade()
       const verdict = yield* this.check(code)
       model.deploy((this.code = code))
       yield* this.startWorker()
       return verdict
     })
+  }
+
+  private upgrade() {
+    for (const site of this.weft.recordsPlaces ? [] : sitesIn(this.code.body))
+      if (
+        this.model.entered.has(site.node.id) &&
+        (parentsOf(site, "step")[0] ?? handlerOf(site, "ensuring", "onError"))
+      )
+        this.unplaced.add(site.node.name!)
+    this.weft = current
+    this.model.isOfRelease = false
+    return this.connect()
   }
 
   private check(code: Code) {
@@ -214,20 +238,35 @@ class World {
       const [hasEnded, detail] = [seen.state === "ended", `${verdict}, and then ${seen.state}: ${seen.failure}`]
       model.note(detail)
       this.tags.add(`${verdict}, ${hasEnded ? "ends" : "stops"}`)
-      if (fits) model.expect(hasEnded, "code that fits never stops", detail)
-      if (fits) model.expect(!/stalls|mayStall|throws/.test(`${verdict}`), "the check passes code that fits", detail)
-      if (verdict === "continues") model.expect(hasEnded || throws > 0, "what the check passes continues", detail)
+      const mustEnd = fits && (hasEnded || !(yield* this.lacksFact()))
+      if (mustEnd) model.expect(hasEnded, "code that fits never stops", detail)
+      if (mustEnd) model.expect(!/stalls|mayStall|throws/.test(`${verdict}`), "the check passes code that fits", detail)
+      // A bug, or a name that a move has put in two places, may lie beyond the part that the check has replayed.
+      const isBeyond = throws > 0 || /reaches .* twice/.test(`${seen.failure}`)
+      if (verdict === "continues") model.expect(hasEnded || isBeyond, "what the check passes continues", detail)
       if (verdict === "stalls" || verdict === "throws")
         model.expect(!hasEnded && (begins === 0 || verdict === "throws"), "what the check refuses stops", detail)
       return { ...seen, hasDoneNothing: begins === 0 && runs === 1 }
     })
   }
 
-  private restart(how: Point["how"]) {
-    return Effect.andThen(this.endWorker(how), Effect.suspend(() => this.startWorker()))
+  /** Whether the execution has stalled only at work of which an old journal does not say where it has begun. */
+  private lacksFact() {
+    return Effect.map(this.call(inspect.show(found!, this.id)), (shown) => {
+      const lacks = shown!.stall?.passed.every(({ name }) => this.unplaced.has(name)) === true
+      if (lacks) this.tags.add("the journal lacks a fact")
+      return lacks
+    })
   }
 
-  /** If the resume asks which step to repeat, names the one with the bug. */
+  private restart(how: Point["how"]) {
+    return Effect.andThen(
+      this.endWorker(how),
+      Effect.suspend(() => this.startWorker())
+    )
+  }
+
+  /** Also makes a suspended execution replay. */
   private resume() {
     return Effect.gen({ self: this }, function* () {
       const { state } = yield* this.look()
@@ -259,11 +298,14 @@ class World {
       const [plain, marked] = [edited(code, edit, false), edited(code, edit, true)]
       const isMarked = cure === "marked" && hasMarker(code, edit)
       const redeploy = (next: Code, fits: boolean) => Effect.andThen(this.endWorker("stop"), this.attempt(next, fits))
-      let seen = yield* this.attempt(isMarked ? marked : plain, isMarked || edit.kind === "none", later)
+      // An execution that compensates starts no added work, and so can't come to the compensations behind it.
+      const isLate = this.model.hasEnded && code.fails && nodesIn(marked.body).some((node) => is(node, "added"))
+      const isUnchanged = edit.kind === "none"
+      let seen = yield* this.attempt(isMarked ? marked : plain, (isMarked && !isLate) || isUnchanged, later)
       if (seen.state === "ended" || this.model.faults.length > 0) return seen
       const back = edit.kind === "bug" ? "fix" : cure
       if (back === "fix" || back === "rollback" || back === "marker") {
-        const fits = back === "fix" || seen.hasDoneNothing
+        const fits = back === "fix" || (seen.hasDoneNothing && !(isLate && back === "marker"))
         if (fits) this.tags.add(back)
         seen = yield* redeploy(back === "marker" ? marked : code, fits)
       }
@@ -287,8 +329,8 @@ class World {
       for (const node of this.nodes) if (is(node, "signal")) yield* Effect.forkScoped(this.sendSignal(node))
       for (const point of [...restarts, deploy]) {
         yield* this.untilPoint(point)
-        const seen = yield* this.look()
-        model.expect(!(yield* this.hasStalled(seen)), "code that fits never stops", seen.failure)
+        const { failure = "" } = yield* this.look()
+        model.expect(this.weft !== current || !/is new|it fails/.test(failure), "code that fits never stops", failure)
         yield* point === deploy ? this.endWorker(point.how) : this.restart(point.how)
       }
       const { failure, outcome } = yield* this.deployAndCure()
@@ -311,12 +353,14 @@ const instantly = { there: Effect.void, back: Effect.void }
 export const play = async (story: Story, first: Weft) => {
   const sim = new Sim({ seed: story.seed, idleIterations: 1 })
   const world = new World(story, sim, first)
-  await world.play().pipe(
-    withoutReports,
-    Effect.provideService(Sessions.Lease, leaseMillis),
-    Effect.withTracerEnabled(false),
-    Effect.provide(Logger.layer([])),
-    (self) => sim.run(self)
-  )
+  await world
+    .play()
+    .pipe(
+      withoutReports,
+      Effect.provideService(Sessions.Lease, leaseMillis),
+      Effect.withTracerEnabled(false),
+      Effect.provide(Logger.layer([])),
+      (self) => sim.run(self)
+    )
   return { faults: world.model.faults, log: world.model.log, tags: world.tags }
 }

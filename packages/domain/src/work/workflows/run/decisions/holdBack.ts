@@ -4,24 +4,16 @@
  */
 import { hasFault, isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
-import { fiberWaitMillis, waitsInMemory } from "./blockedFibers.ts"
+import { fiberWaitMillis } from "./blockedFibers.ts"
 import { type Decision, waitUntil } from "./Decision.ts"
 import { deliverSignal } from "./delivery.ts"
 import { startWork } from "./startWork.ts"
-import { canStart } from "./waitStatus.ts"
+import { canStart, isWorking } from "./waitStatus.ts"
 
 const isHeldBack = (run: WorkflowRun, wait: Wait): boolean =>
   wait.work
     ? canStart(run, wait) && run.unclaimed.holding(wait).length > 0
     : run.unclaimed.held.has(wait) && !isCancelled(wait)
-
-/** Whether the code of a step is running, as opposed to waiting for a nested step, which may be held back. */
-const isWorking = (run: WorkflowRun, wait: Wait): boolean => {
-  const { _tag } = wait.state
-  return _tag === "running"
-    ? wait.innerWaits === 0 || waitsInMemory(run, wait)
-    : _tag === "committing" || _tag === "aborting"
-}
 
 export const holdBack = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
   const wait = waits.find((each) => isHeldBack(run, each))

@@ -15,7 +15,7 @@ import { deliver, deliverStepOutcome, earliest } from "./delivery.ts"
 import { skipNewStep } from "./interruptExecution.ts"
 import { type Decision, waitUntil } from "./Decision.ts"
 import { startWork } from "./startWork.ts"
-import { entryOf, isInFlight, outcomeOf } from "./waitStatus.ts"
+import { entryOf, isWorking, outcomeOf } from "./waitStatus.ts"
 
 /** The event in which the function gets the interrupt of its execution. */
 export const interruptPath: Path = [`${labelOf("interrupt", "")}#1`]
@@ -72,7 +72,7 @@ export const catchUpWithHistory = (run: WorkflowRun, unrecorded: ReadonlyArray<W
   if (ready !== undefined) return ready
   if (later === undefined)
     return run.coroutines.absent().length > 0 ? { _tag: "skipEvents", until: Infinity } : undefined
-  const isBusy = unrecorded.some((wait) => isInFlight(run, wait))
+  const isBusy = unrecorded.some((wait) => isWorking(run, wait))
   // Don't restart a stopped child here. The later events may stop it again, its end would wake the execution
   // for another replay, and that replay would restart it once more.
   const added = unrecorded.filter(({ name }) => run.owned.stateOf(name) !== "stopped")

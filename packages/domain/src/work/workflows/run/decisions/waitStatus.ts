@@ -94,6 +94,14 @@ export const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boo
   return [...run.waits.values()].some((inner) => inner.coroutine.step === wait && isBusy(inner))
 }
 
+/** Whether the code of a step is running, as opposed to waiting for nested work, which the run may hold back. */
+export const isWorking = (run: WorkflowRun, wait: Wait): boolean => {
+  const { _tag } = wait.state
+  return _tag === "running"
+    ? wait.innerWaits === 0 || waitsInMemory(run, wait)
+    : _tag === "committing" || _tag === "aborting"
+}
+
 const sleepsInside = (run: WorkflowRun, step: Wait): boolean =>
   [...run.waits.values()].some(
     (inner) =>

@@ -1,0 +1,11 @@
+/**
+ * Random workflows are killed at random points, and continue unchanged or after a random edit. `Model.ts` and `play.ts`
+ * have the laws. `WEFT_SCALE=full` plays 20,000 stories.
+ */
+import { it } from "vitest"
+import { judge } from "./judge.ts"
+import { current } from "./play.ts"
+
+it("no deploy harms a random workflow, and the check tells beforehand", { timeout: 7_200_000 }, () =>
+  judge(current, "edits.simulation", 80)
+)
