@@ -57,6 +57,8 @@ export class UnclaimedWork {
   readonly newClocks = new Map<string, Entry<"clock">>()
   /** The waits for sleeps and signals that have not begun. They get no outcome, and leave nothing in the journal. */
   readonly held = new Set<Wait>()
+  /** What holds back each place, for one decision. Thousands of parallel waits may share a place. */
+  private readonly holdings = new Map<string, ReadonlyArray<string>>()
   private known: ReadonlySet<string> | undefined
   private unclaimed: ReadonlyArray<Begun> | undefined
   /** For each outcome that a resume has reset or kept, the times between which other work may have followed it. */
@@ -111,25 +113,38 @@ export class UnclaimedWork {
       this.run.journal.put("awaited", label, { ...entry, value: { ...entry.value, isOffPath: false } }, "later")
   }
 
-  /** Begins the sleeps and the waits for signals that nothing holds back. */
-  beginWaits(waits: Iterable<Wait> = this.held): void {
-    for (const wait of waits) {
-      if (this.holding(wait).length > 0) this.held.add(wait)
-      else {
-        this.held.delete(wait)
-        const clock = this.newClocks.get(wait.name)
-        if (this.newClocks.delete(wait.name)) this.run.journal.put("clock", wait.name, clock!, "later")
-        this.noteStart(wait.kind, wait.name, wait.coroutine)
-      }
-    }
+  /** Called when the code asks for a sleep or a signal. If it may be held back, `review` decides later. */
+  noteAsked(wait: Wait): void {
+    if (this.isNew(wait) && (this.unclaimed ?? this.all).length > 0) this.held.add(wait)
+    else this.begin(wait)
+  }
+
+  /** Called before each decision, because code has run since the last. `isReplaying`: it only repeats an event. */
+  review(isReplaying: boolean): void {
+    this.holdings.clear()
+    if (!isReplaying) for (const wait of this.held) if (this.holding(wait).length === 0) this.begin(wait)
+  }
+
+  private begin(wait: Wait): void {
+    const clock = this.newClocks.get(wait.name)
+    if (clock !== undefined) this.run.journal.put("clock", wait.name, clock, "later")
+    this.newClocks.delete(wait.name)
+    this.held.delete(wait)
+    this.noteStart(wait.kind, wait.name, wait.coroutine)
+  }
+
+  private isNew({ kind, name }: Wait): boolean {
+    const label = labelOfWork(kind, name)
+    if (this.unclaimed?.length === 0 || isPartOfRetry(label) || this.isMarked("added", label)) return false
+    return !(this.known ??= new Set(knownLabels(this.run.journal).map(keyOf))).has(keyOf(label))
   }
 
   /** Returns the labels of the unclaimed work that holds back a wait, the earliest first. */
-  holding({ coroutine, kind, name }: Wait): ReadonlyArray<string> {
-    const label = labelOfWork(kind, name)
-    if (this.unclaimed?.length === 0 || isPartOfRetry(label) || this.isMarked("added", label)) return []
-    this.known ??= new Set(knownLabels(this.run.journal).map(keyOf))
-    return this.known.has(keyOf(label)) ? [] : this.passedOver(coroutine)
+  holding(wait: Wait): ReadonlyArray<string> {
+    if (!this.isNew(wait)) return []
+    const place = `${this.phaseOf(wait.coroutine)} ${wait.coroutine.path}`
+    if (!this.holdings.has(place)) this.holdings.set(place, this.passedOver(wait.coroutine))
+    return this.holdings.get(place)!
   }
 
   /** Returns the labels of the unclaimed work that holds back a coroutine. Default: the function itself. */

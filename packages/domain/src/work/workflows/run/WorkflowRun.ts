@@ -425,7 +425,7 @@ export class WorkflowRun implements RunState {
     this.compensationLog.asked(wait)
     if (coroutine.step !== undefined) coroutine.step.innerWaits++
     this.noteCompensationWork(label)
-    if (work === undefined && fault === undefined) this.unclaimed.beginWaits([wait])
+    if (work === undefined && fault === undefined) this.unclaimed.noteAsked(wait)
     this.changed()
     return wait
   }

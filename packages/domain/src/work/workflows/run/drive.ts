@@ -19,7 +19,7 @@ import { describe } from "../stored/timeline.ts"
 import { wakesByItself } from "./Coroutine.ts"
 import type { Decision } from "./decisions/Decision.ts"
 import { decide } from "./decisions/decide.ts"
-import { interruptPath } from "./decisions/replay.ts"
+import { interruptPath, replayNextEvent } from "./decisions/replay.ts"
 import { isPinned, mayBeBehind } from "./decisions/waitOrSuspend.ts"
 import { awaitedLabels, unfinishedSteps } from "./decisions/waitStatus.ts"
 import { lacksCompensations, stallAt } from "./stalls.ts"
@@ -186,6 +186,11 @@ const stopsEarly = (run: WorkflowRun) => {
   return Effect.fail(lacksCompensations(run, `It stops at ${first ? describe(first.label) : "a wait of its own"}`))
 }
 
+const decideNow = (run: WorkflowRun): Decision => {
+  run.unclaimed.review(replayNextEvent(run) !== undefined)
+  return decide(run)
+}
+
 const applyDecision = (run: WorkflowRun, fiber: AnyFiber, decision: Decision): Action | void => {
   switch (decision._tag) {
     case "deliver":
@@ -264,8 +269,7 @@ const driveDry = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => bo
     let untilMillis = Infinity
     if (coroutines.isQuiet) {
       if (instance.suspended || isDone()) return !instance.suspended
-      run.unclaimed.beginWaits()
-      const decision = decide(run)
+      const decision = decideNow(run)
       if (decision._tag === "stall") return yield* stopsEarly(run)
       if (dryDecisions.has(decision._tag)) {
         yield* applyDecision(run, fiber, decision) ?? Effect.void
@@ -298,8 +302,7 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") yield* suspend(run)
     else if (isDone()) return true
     else {
-      run.unclaimed.beginWaits()
-      const action = applyDecision(run, fiber, decide(run))
+      const action = applyDecision(run, fiber, decideNow(run))
       if (action !== undefined) yield* action
     }
   }
