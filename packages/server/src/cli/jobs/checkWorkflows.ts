@@ -4,7 +4,7 @@ import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Layer from "effect/Layer"
 import * as Stdio from "effect/Stdio"
-import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
+import type { check } from "@weft/domain/effect/WeftWorkflow"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { Store } from "@weft/domain/Store"
 import { plural } from "../../admin/words.ts"
@@ -12,9 +12,8 @@ import { checkAddress } from "../common.ts"
 import { indented, printValue, textOf } from "../output.ts"
 import { progress } from "../progress.ts"
 import { HasProblems } from "../servers/status.ts"
-import { importModule } from "../servers/userModule.ts"
 
-type Report = Effect.Success<ReturnType<typeof WeftWorkflow.check>>
+type Report = Effect.Success<ReturnType<typeof check>>
 
 const verdicts: Readonly<Record<keyof Report["counts"], string>> = {
   continues: "would continue",
@@ -33,6 +32,7 @@ const minStep = 1_000
 const invalid = (why: string, advice: string) => invalidInput(`${why}. Nothing was checked. ${advice}`)
 
 const workflowsOf = Effect.fnUntraced(function* (file: string) {
+  const { importModule } = yield* Effect.promise(() => import("../servers/userModule.ts"))
   const { workflows } = yield* importModule(file, invalid)
   if (!Layer.isLayer(workflows))
     return yield* invalid(`The module ${file} exports no Layer \`workflows\``, "Merge the toLayer of each workflow")
@@ -56,6 +56,8 @@ const textOfFinding = ({ cause, count, cure, keys, stack, verdict, workflow }: R
   ].join("\n")
 
 export const checkWorkflows = Effect.fnUntraced(function* (file: string, json: boolean) {
+  // The imports are dynamic, so that other commands don't have to load Effect's workflows and most of the server.
+  const WeftWorkflow = yield* Effect.promise(() => import("@weft/domain/effect/WeftWorkflow"))
   const workflows = yield* workflowsOf(file)
   const isTerminal = yield* (yield* Stdio.Stdio).stderrIsTerminal
   const report = yield* Effect.flatMap(progress("executions checked"), (count) =>

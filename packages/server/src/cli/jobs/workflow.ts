@@ -22,6 +22,7 @@ import { defaultStore, inStore, NothingThere, onlyInNamedLocation, refuse, targe
 import { limit, optional, printPage, reveal, toggle } from "../flags.ts"
 import { onlyReads } from "../onlyReads.ts"
 import { indented, printRows, printValue, type Row, table, textOf } from "../output.ts"
+import { checkWorkflows } from "./checkWorkflows.ts"
 
 const name = Argument.String("workflow").pipe(Argument.withDescription("The name of the workflow"))
 
@@ -333,11 +334,7 @@ const check = Command.make(
       Flag.withDescription("A module that exports `workflows`, a Layer of their `toLayer`s with their services")
     )
   },
-  Effect.fnUntraced(function* ({ json, module }) {
-    // The import is dynamic, so that other commands don't have to load Effect's workflows.
-    const { checkWorkflows } = yield* Effect.promise(() => import("./checkWorkflows.ts"))
-    yield* checkWorkflows(module, json)
-  }, inStore)
+  (options) => inStore(checkWorkflows(options.module, options.json), options)
 ).pipe(
   Command.withDescription(
     "Replays the open executions against new code, and runs no step. Exit code 3 if any would stop"
