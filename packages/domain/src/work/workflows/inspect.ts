@@ -12,6 +12,7 @@ import * as Tx from "../../stm/Tx.ts"
 import { backoffsOf } from "./stored/backoffs.ts"
 import { choiceOf, type Entry, type Ref, splitLabel, unnamedFinalizers, withPayload } from "./stored/entries.ts"
 import {
+  codeDefect,
   Executions,
   inCommitOrder,
   maxBackoffMillis,
@@ -223,9 +224,7 @@ export const stackOf = Effect.fnUntraced(function* ({ executions, tag }: Found, 
     together
   )
   const last = failures.at(-1)
-  return last?.message.includes("has stalled, because its code has a defect") || halt?.value.isDefect
-    ? last?.cause
-    : undefined
+  return last?.message.split(":")[0] === codeDefect || halt?.value.isDefect ? last?.cause : undefined
 }, Tx.transact)
 
 const rowOfJob = (id: string, job: Job | undefined, nowMillis: number) => ({

@@ -5,7 +5,7 @@ import * as Tx from "../../../stm/Tx.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { labelOfWork } from "../stored/begunWork.ts"
 import { ofStall, type Stall } from "../stored/entries.ts"
-import { together } from "../stored/Executions.ts"
+import { codeDefect, together } from "../stored/Executions.ts"
 import { isSameKind, markerNameOf } from "../stored/release.ts"
 import { commandOf } from "../stored/resume.ts"
 import { describe, listOf } from "../stored/timeline.ts"
@@ -24,9 +24,12 @@ export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: un
 
 /** The error of a run whose own code has a defect. */
 export const hasThrown = (run: WorkflowRun, defect: unknown): Error =>
-  new UnreadableWork(
-    `${run.label} has stalled, because its code has a defect. Nothing was undone. Deploy a fix, and it continues by itself`,
-    { cause: defect }
+  Object.assign(
+    new UnreadableWork(
+      `${run.label} has stalled, because its code has a defect. Nothing was undone. Deploy a fix, and it continues by itself`,
+      { cause: defect }
+    ),
+    { name: codeDefect }
   )
 
 /** Says what a run has passed over, and at what. Without `next`, the function has failed. */
