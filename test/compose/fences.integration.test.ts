@@ -4,7 +4,20 @@
  */
 import { AsyncLocalStorage } from "node:async_hooks"
 import { describe, expect, it } from "@effect/vitest"
-import { Clock, Context, Deferred, Effect, Fiber, Layer, Logger, Option, Schedule, Schema, type Scope } from "effect"
+import {
+  Clock,
+  Context,
+  Deferred,
+  Effect,
+  Fiber,
+  Layer,
+  Logger,
+  Option,
+  Schedule,
+  Schema,
+  type Scope,
+  Tracer
+} from "effect"
 import { SocketServer } from "effect/socket"
 import { Coordination, DCounter, DJobs, Lock, Store, Tenants, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -260,11 +273,37 @@ describe.each(wayNames)("with the lock of %s", (name) => {
     expect(yield* total).toBe(1)
   })
 
+  test("so is work that provides another tracer, which still gets its spans", function* () {
+    const [{ promise, resolve }, names] = [Promise.withResolvers<void>(), new Array<string>()]
+    const tracer = Tracer.make({
+      span: (options) => {
+        names.push(options.name)
+        return Tracer.nativeTracer.span(options)
+      }
+    })
+    const work = Effect.promise(() => promise).pipe(Effect.withSpan("call"), Effect.withTracer(tracer))
+    const { late, total } = yield* interrupting(work)
+    expect(yield* errorOf(late)).toMatch(/was released when that work was interrupted/)
+    resolve()
+    yield* Effect.promise(() => promise)
+    yield* late
+    expect([yield* total, names]).toEqual([1, ["call"]])
+  })
+
   test("work that has lost its lock stays fenced, although it awaits no promise", function* () {
     const { late, total } = yield* interrupting(Effect.void, "loss")
     expect(yield* errorOf(late)).toMatch(/nothing was written/)
     expect(yield* total).toBe(0)
   })
+})
+
+test("a transaction leaves the context of its caller as it was, with and without a lock", function* () {
+  const keepsContext = Effect.gen(function* () {
+    const before = yield* Effect.context()
+    yield* Tx.transact(paid.add(1))
+    expect(yield* Effect.context()).toBe(before)
+  })
+  yield* Effect.provide(Effect.andThen(keepsContext, Lock.write("/a").withLock(keepsContext)), Store.layerMemory)
 })
 
 test("the commit checks the lock of a second Store, too", function* () {

@@ -61,7 +61,10 @@ const observed = <X>(wait: Wait<X>, fiber: AnyFiber, observe: Observer): Wait<X>
 export const observingPromises = (inner: Tracer.Tracer, observe: Observer): Tracer.Tracer => {
   const evaluateObserved = <X>(primitive: Tracer.EffectPrimitive<X>, fiber: AnyFiber): X => {
     const run = primitive[evaluate]
-    return run.call(run === evaluateWait ? observed(primitive as Wait<X>, fiber, observe) : primitive, fiber)
+    const { tracer } = fiber.cache
+    const next = run.call(run === evaluateWait ? observed(primitive as Wait<X>, fiber, observe) : primitive, fiber)
+    if (fiber.cache.tracer !== tracer) keepFollowing(fiber)
+    return next
   }
   return {
     span: (options) => inner.span(options),
@@ -97,6 +100,17 @@ const following = (ofCaller: Tracer.Tracer | undefined): Tracer.Tracer => {
   return tracer
 }
 
+/** Tells a tracer that the work has provided from that of its caller, which returns when the work has ended. */
+const IsFollowed = Context.Reference<boolean>("@weft/domain/IsFollowed", { defaultValue: () => false })
+
 /** Returns a context in which the promises of a fiber's work are followed. */
 export const followingPromises = <R>(context: Context.Context<R>, { cache }: AnyFiber): Context.Context<R> =>
-  Context.add(context, Tracer.Tracer, following(cache.tracer))
+  Context.add(Context.add(context, IsFollowed, true), Tracer.Tracer, following(cache.tracer))
+
+/**
+ * Called when a fiber has got another tracer. Work may provide one without meaning to, because each context
+ * that a traced application captures has it.
+ */
+const keepFollowing = (fiber: AnyFiber): void => {
+  if (fiber.getRef(IsFollowed)) fiber.setContext(followingPromises(fiber.context, fiber))
+}

@@ -45,6 +45,11 @@ describe.each(storeKinds)("%s", (storeKind) => {
     expect(await run(Effect.all([charges.get, inbox.size]))).toEqual([0, 1])
   })
 
+  test("so is one in a part that provides another tracer", async (run) => {
+    const escaping = Effect.promise(() => outcomeOf(run(charge)))
+    expect(await run(Tx.transact(Effect.withTracer(escaping, Tracer.nativeTracer)))).toBe("InvalidInput")
+  })
+
   test("so is a take that would share the commit of another caller's", async (run) => {
     const waiting = run(inbox.take)
     await run(Effect.andThen(inbox.size, Effect.yieldNow))
