@@ -75,7 +75,7 @@ export const StallForm = ({ execution: { id, startedMillis }, name, seenAt, stal
             <BulkAction
               title={title}
               disabled={disabled}
-              confirm={`Release all stalled executions of ${workflow.name} that have passed over any of this work? ${effectOf(release)}`}
+              confirm={`Release all stalled executions of ${workflow.name} that have passed over the first work that you have ticked? ${effectOf(release)}`}
               run={(bulkId) => (admin) => admin["Admin.releaseStalled"]({ queue: queue.name, release, bulkId, seenAt })}
               done={(n) => madeReady(queue, `Released ${some(n, "execution")}.`)}
               ifNone="Those executions have changed meanwhile."

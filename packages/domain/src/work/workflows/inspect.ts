@@ -472,7 +472,7 @@ export const releaseAll = Effect.fnUntraced(function* (found: Found, request: Re
   const seenAt = yield* SeenAt
   const one = Effect.fnUntraced(function* (id: string) {
     if (seenAt !== undefined && (yield* isUnseenById(found.queue, id, seenAt, "delayed"))) return false
-    return (yield* tryRelease(found.executions, [found.tag, id], request)) === undefined
+    return (yield* tryRelease(found.executions, [found.tag, id], request, true)) === undefined
   })
   const outcomes = yield* Effect.forEach((yield* failureIds(found, "stalled")).keys(), one, { concurrency: 32 })
   return outcomes.filter((isReleased) => isReleased).length

@@ -259,9 +259,9 @@ export const resume = (
 
 /**
  * Lets executions continue that have stalled because their code has passed over earlier work, as `weft workflow release`
- * does. Pass the id of one, or `{ all: true }` for all that have stalled at that work. Returns how many it has released.
+ * does. Pass the id of one, or `{ all: true }` for all that have passed over the first work that you name. Returns how many it has released.
  *
- * - `gone`: the code no longer has this work. The new work runs.
+ * - `gone`: the new work need not wait for this work. If the code still has some of it, that keeps its result.
  * - `renamed`: the new work `to` is the old work `from`, and gets its result. If the old step has not finished, it runs
  *   again. A sleep keeps its end, and a signal that has not arrived is awaited under its new name.
  *

@@ -144,6 +144,18 @@ law("a release of all applies to those with that stall, and to no others", funct
   assert.deepStrictEqual(log.toSorted(), ["a", "b", "charge", "charge", "mail"])
 })
 
+law("the command of a replaced step releases it, and for all, spares other stalls", function* ({ does, log }) {
+  const codes = { a: inOrder(does("charge"), go), b: inOrder(go) }
+  const { call, work, workflow } = yield* scenario((key) => codes[key as "a"])
+  const ids = yield* Effect.forEach(["a", "b"], (key) => call(workflow.execute({ key }, { discard: true })))
+  yield* inOrder(work, wait3s)
+  Object.assign(codes, { a: inOrder(does("invoice"), go), b: inOrder(does("fee"), go) })
+  yield* inOrder(...ids.map((id) => call(workflow.resume(id))), wait3s)
+  assert.strictEqual(yield* call(WeftWorkflow.release(workflow, { all: true }, { gone: ["charge", "go"] })), 1)
+  yield* wait3s
+  assert.deepStrictEqual(log, ["charge", "invoice"])
+})
+
 for (const [request, why] of [
   [{ gone: ["chrage"] }, 'has passed over the step "charge", the signal "go", and you have named none'],
   [renamed("charge", "post"), 'the new work at that place is the step "pay"'],

@@ -12,8 +12,8 @@ import { describe, listOf } from "../stored/timeline.ts"
 import type { Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
-/** A `Stall` lists at most this much work. If there is more, the execution stalls again after its release. */
-const maxPassed = 200
+/** A `Stall` lists at most this much work, and its command this many names. With more, it stalls again after a release. */
+const [maxPassed, maxNamed] = [200, 10]
 
 /** The error of a run whose code lacks compensations. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
@@ -34,7 +34,7 @@ export const hasThrown = (run: WorkflowRun, defect: unknown): Error =>
 
 /** Says what a run has passed over, and at what. Without `next`, the function has failed. */
 export const causeOf = ({ next, passed }: Stall): string =>
-  `${next === undefined ? "it fails" : `${describe(next)} is new to it`}, and this code has not reached ${listOf(passed)}`
+  `${next === undefined ? "it fails" : `${describe(next)} is new to it`}, and this code has not reached ${describe(passed[0]!)}`
 
 /**
  * Returns the markers and the command that end a stall. `wait` is the new work. A job cuts the middle out of a long
@@ -44,8 +44,9 @@ export const cureOf = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait, t
   const [outer, old] = [wait?.coroutine.step, next && passed.find((label) => isSameKind(label, next))]
   const markers = outer
     ? `If ${describe(outer.label)} may take another path each time, annotate it with Nondeterministic. Otherwise use removed, patched or added`
-    : "Mark a removal with WeftWorkflow.removed, a rename with patched, and an insertion with patched or added"
-  const gone = commandOf(run.shared.executions, "release", [run.ref[0], target], "--gone", markerNameOf(passed[0]!))
+    : "Use WeftWorkflow.removed, added, or patched (also for a rename)"
+  const flags = [...new Set(passed.map(markerNameOf))].slice(0, maxNamed).flatMap((name) => ["--gone", name])
+  const gone = commandOf(run.shared.executions, "release", [run.ref[0], target], ...flags)
   const renamed = old && ["--renamed", markerNameOf(old), "--to", markerNameOf(next!)].map(shellWord).join(" ")
   return `${markers}. ${renamed ? `Or release it with ${renamed}, or if the old work is gone` : "Or release it, if the old work is gone"}: ${gone}`
 }

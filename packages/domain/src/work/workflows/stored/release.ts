@@ -45,10 +45,16 @@ export const shownStall = (journal: Journal) => {
 }
 
 /** Returns the labels that a release applies to, or why it does not apply to this stall. */
-const select = ({ next, passed }: Stall, { gone, renamed }: Release): ReadonlyArray<string> | string => {
+const select = (
+  { next, passed }: Stall,
+  { gone, renamed }: Release,
+  isBulk: boolean
+): ReadonlyArray<string> | string => {
   const names = gone ?? [renamed.from]
   const named = passed.filter((label) => givenNamesOf(label).some((name) => names.includes(name)))
   if (named.length === 0) return `its code has passed over ${listOf(passed)}, and you have named none of that`
+  // The other names may be of later work, which executions with quite another stall have passed over, too.
+  if (isBulk && !named.some((label) => givenNamesOf(label).includes(names[0]!))) return "it has another stall"
   if (renamed === undefined) return named
   if (next === undefined) return "its code has no new work at that place"
   if (!givenNamesOf(next).includes(renamed.to)) return `the new work at that place is ${describe(next)}`
@@ -57,12 +63,17 @@ const select = ({ next, passed }: Stall, { gone, renamed }: Release): ReadonlyAr
 }
 
 /** Releases an execution, and lets it run. If the release does not apply to it, changes nothing, and returns why. */
-export const tryRelease = Effect.fnUntraced(function* (executions: Executions, ref: Ref, release: Release) {
+export const tryRelease = Effect.fnUntraced(function* (
+  executions: Executions,
+  ref: Ref,
+  release: Release,
+  isBulk: boolean = false
+) {
   const { inbox, journal, results } = executions
   const [entry, hasEnded] = yield* Effect.all([executions.entry(ref, "awaited", ofStall), results.has(ref)], together)
   const stall = entry?.value?.stall
   if (stall === undefined || hasEnded) return "it has not stalled at work that its code has passed over"
-  const labels = select(stall, release)
+  const labels = select(stall, release, isBulk)
   if (typeof labels === "string") return labels
   const mark = Effect.fnUntraced(function* (label: string) {
     const key = [...ref, ...splitLabel(label)] as const
