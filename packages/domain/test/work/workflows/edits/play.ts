@@ -12,7 +12,7 @@ import type { Store } from "../../../../src/stm/store/Store.ts"
 import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
-import { Sim } from "../../../../testing/Sim.ts"
+import type { Sim } from "../../../../testing/Sim.ts"
 import * as FarStore from "../../../support/FarStore.ts"
 import { withoutReports } from "../../../support/withoutReports.ts"
 import {
@@ -28,6 +28,7 @@ import {
   sitesIn,
   type Story
 } from "./Code.ts"
+import { LimitedSim } from "../programs/LimitedSim.ts"
 import { edited, hasMarker, newNameOf } from "./edit.ts"
 import { layerOf, type Observer, Order, type Weft, weftOf } from "./interpret.ts"
 import { Model } from "./Model.ts"
@@ -38,14 +39,13 @@ const leaseMillis = 3_000
 /** A point that the code has not passed after this time lies in a branch that has lost. */
 const pointMillis = 12_000
 /** An execution that has neither ended nor stopped after this time never will. */
-const maxMillis = 150_000
-const maxCures = 12
+const maxMillis = 90_000
+const maxCures = 6
 
 const [found] = inspect.among(["workflow/journal", "workflow/runs/Order"])
 
 type Verdict = keyof WeftWorkflow.CheckReport["counts"]
 type Call = <A, E>(self: Effect.Effect<A, E, Store | WorkflowEngine>) => Effect.Effect<A, E>
-type Seen = Pick<WeftWorkflow.Execution<unknown>, "failure" | "outcome" | "state">
 
 class World {
   readonly model: Model
@@ -351,16 +351,17 @@ const instantly = { there: Effect.void, back: Effect.void }
 
 /** `first` is the version of Weft until the deploy. The same story always gives the same result. */
 export const play = async (story: Story, first: Weft) => {
-  const sim = new Sim({ seed: story.seed, idleIterations: 1 })
+  const sim = new LimitedSim({ seed: story.seed, idleIterations: 1 })
   const world = new World(story, sim, first)
-  await world
+  const spins = new Promise<void>((resolve) => (sim.onLimit = resolve))
+  const played = world
     .play()
     .pipe(
       withoutReports,
       Effect.provideService(Sessions.Lease, leaseMillis),
       Effect.withTracerEnabled(false),
-      Effect.provide(Logger.layer([])),
-      (self) => sim.run(self)
+      Effect.provide(Logger.layer([]))
     )
+  await Promise.race([sim.run(played), spins.then(() => world.model.expect(false, "no run spins"))])
   return { faults: world.model.faults, log: world.model.log, tags: world.tags }
 }
