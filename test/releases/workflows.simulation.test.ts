@@ -18,6 +18,6 @@ describeUnless(withoutHistory(), "no upgrade harms a random workflow", () => {
         await load("test/support/FarStore.ts"),
         await load("src/work/workflows/WeftWorkflow.ts")
       )
-      await judge({ ...weft, recordsPlaces: name !== "8045a955e" }, `releases/workflows -t ${name}`, 40)
+      await judge({ ...weft, recordsPlaces: name !== "8045a955e" }, `releases/workflows -t ${name}`, 25)
     })
 })

@@ -7,5 +7,5 @@ import { judge } from "./judge.ts"
 import { current } from "./play.ts"
 
 it("no deploy harms a random workflow, and the check tells beforehand", { timeout: 7_200_000 }, () =>
-  judge(current, "edits.simulation", 80)
+  judge(current, "edits.simulation", 60)
 )

@@ -89,7 +89,9 @@ class Generator {
         return { blocks: [this.block(where), handler()], failures: random.below(2) }
       if (kind !== "step") return { blocks: [this.block(where), this.block(where)] }
       const varies = random.chance(0.3)
-      const blocks = [this.block({ ...where, mayUndo: false, varies }, random.between(1, 3))]
+      const block = this.block({ ...where, mayUndo: false, varies }, random.between(1, 3))
+      // A wait for a signal restarts the step.
+      const blocks = [varies ? [...block, this.leaf("signal"), this.leaf("step")] : block]
       return { blocks, millis: random.pick([0, 50]), ...(varies && { varies }) }
     })
   }
