@@ -93,8 +93,8 @@ export class UnclaimedWork {
     for (const outer of path.map(labelIn))
       if (!journal.has("awaited", outer)) journal.put("awaited", outer, { at: nowMillis, value: null }, "later")
     if (coroutine.step === undefined) return
-    for (const { fiber, parent } of coroutine.ancestry)
-      if (parent !== undefined) fiber.addObserver((exit) => Exit.hasInterrupts(exit) && this.noteLoss(label, coroutine))
+    for (const { fiber } of coroutine.ancestry)
+      fiber.addObserver((exit) => Exit.hasInterrupts(exit) && this.noteLoss(label, coroutine))
   }
 
   /** Records that the branch which began some work was interrupted, unless its whole step was. */

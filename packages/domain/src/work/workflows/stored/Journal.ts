@@ -149,9 +149,9 @@ export class Journal {
    * with the state `stopped`. A step that has failed still counts as started.
    */
   forget(labels: ReadonlyArray<string>): void {
+    this.keepTimesOf(labels)
     for (const [kind, name] of labels.map(splitLabel)) {
       const outcome = this.get(kind, name)
-      this.keepTimeOf(labelOf(kind, name))
       if (kind === "step" && outcome && isFailure(outcome))
         this.put("started", name, { at: outcome.at, value: "failed" }, "now")
       const owned = kind === "signal" ? this.get("owned", name) : undefined
@@ -163,18 +163,19 @@ export class Journal {
     if (labels.length > 0) this.addEvent(["reset", labels], "beforeWork")
   }
 
-  /** Keeps the time of an outcome. Only later work can have depended on it (`UnclaimedWork.ts`). */
-  private keepTimeOf(label: string): void {
-    const at = this.get(...splitLabel(label))?.at
-    if (at !== undefined && !this.has("awaited", label)) this.put("awaited", label, { at, value: null }, "now")
+  /** Keeps the time of each outcome at its first resume. Only later work can have depended on it (`UnclaimedWork.ts`). */
+  private keepTimesOf(labels: ReadonlyArray<string>): void {
+    const earlier = new Map([...this.resetTimes, ...this.keptFailureTimes])
+    for (const label of labels) {
+      const [at, value = null] = [this.get(...splitLabel(label))?.at, this.get("awaited", label)?.value]
+      if (at !== undefined && !earlier.has(label)) this.put("awaited", label, { at, value }, "now")
+    }
   }
 
   /** Records that an operator has resumed the execution with these failures, because fixed code handles them anew. */
   keepFailures(labels: ReadonlyArray<string>, at: number): void {
-    for (const label of labels) {
-      this.keepTimeOf(label)
-      this.put("awaited", labelOf("halt", label), { at, value: null }, "now")
-    }
+    this.keepTimesOf(labels)
+    for (const label of labels) this.put("awaited", labelOf("halt", label), { at, value: null }, "now")
   }
 
   /** For each label, when it was last passed to `keepFailures`. */

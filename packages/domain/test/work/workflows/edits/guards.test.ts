@@ -3,7 +3,7 @@ import { assert } from "@effect/vitest"
 import { Cause, Effect, Schedule, Schema } from "effect"
 import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
 import { added, patched, removed } from "../../../../src/work/workflows/WeftWorkflow.ts"
-import { scenario, signal, sleep, step } from "../../../support/workflows/support.ts"
+import { promiseOf, scenario, signal, sleep, step } from "../../../support/workflows/support.ts"
 import {
   deployed,
   executeChild,
@@ -35,6 +35,14 @@ const inCompensation = (undo: WorkflowCode) =>
   )
 
 const harmless: Deploys = {
+  "puts a promise before the old work, and a new step beside it": (does) => [
+    inOrder(does("a"), go),
+    inParallel(inOrder(promiseOf(2_000), does("a"), go), does("b"))
+  ],
+  "moves a received signal into a race, with a new step beside it": (does) => [
+    inOrder(early, does("a"), go),
+    inParallel(race(inOrder(early, does("a"), go)), does("b"))
+  ],
   "stores a sleep that was in memory": (does) => [
     inOrder(DurableClock.sleep({ name: "nap", duration: 100, inMemoryThreshold: "1 minute" }), does("a"), go),
     inOrder(sleep("nap", 100), does("a"), go)
@@ -147,4 +155,27 @@ law("a child that has stopped at a lost race need not stay in the code", functio
   const app = yield* Effect.andThen(child.work, deployed(inOrder(Effect.raceFirst(executeChild(child), limit), go)))
   yield* inOrder(app.deploy(inOrder(limit, go, does("ship"))), app.send("go"), wait3s)
   assert.deepStrictEqual(log, ["ship"])
+})
+
+law("a resume does not hide a rename beside a failed step with nested work", function* ({ does, log }) {
+  const { call, end } = makeOutage(inOrder(Effect.sleep(1_000), Effect.fail("down")))
+  const codeOf = (name: string) =>
+    inOrder(inParallel(step("ship", inOrder(does("pack"), call)), inOrder(sleep("nap", 300), does(name))), go)
+  const app = yield* deployed(codeOf("charge"), { halts: true })
+  yield* inOrder(end, app.deploy(codeOf("pay")), app.resume)
+  assert.match(yield* app.failure, /"pay" is new.*"charge"/)
+  assert.deepStrictEqual(log, ["pack", "charge"])
+})
+
+law("a broken rule is reported before work that is held back", function* ({ does }) {
+  const app = yield* deployed(inOrder(does("a"), does("b"), go))
+  yield* inOrder(app.deploy(inOrder(does("a"), inParallel(does("new"), does("a")))), app.resume)
+  assert.include(yield* app.failure, "twice")
+})
+
+law("an interrupted execution ends although its handler has lost a step", function* ({ does }) {
+  const codeOf = (refund: WorkflowCode) => Effect.onInterrupt(never, () => Effect.orDie(inOrder(refund, go)))
+  const app = yield* deployed(codeOf(does("refund")))
+  yield* inOrder(app.interrupt, wait3s, app.deploy(codeOf(Effect.void)), app.send("go"), wait3s)
+  assert.isUndefined(yield* app.job)
 })

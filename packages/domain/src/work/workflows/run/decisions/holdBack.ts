@@ -2,7 +2,7 @@
  * Stalls an execution once new work is held back (`UnclaimedWork.ts`), and nothing can claim the old work any more. A
  * worker with other code continues the execution, and so does a release (`stored/release.ts`).
  */
-import { hasFault, isCancelled, type Wait } from "../Wait.ts"
+import { hasFault, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { fiberWaitMillis } from "./blockedFibers.ts"
 import { type Decision, waitUntil } from "./Decision.ts"
@@ -11,9 +11,7 @@ import { startWork } from "./startWork.ts"
 import { canStart, isWorking } from "./waitStatus.ts"
 
 const isHeldBack = (run: WorkflowRun, wait: Wait): boolean =>
-  wait.work
-    ? canStart(run, wait) && run.unclaimed.holding(wait).length > 0
-    : run.unclaimed.held.has(wait) && !isCancelled(wait)
+  wait.work ? canStart(run, wait) && run.unclaimed.holding(wait).length > 0 : run.unclaimed.held.has(wait)
 
 export const holdBack = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
   const wait = waits.find((each) => isHeldBack(run, each))
