@@ -168,33 +168,30 @@ describe("a mount", () => {
       })
     ))
 
-  it.skipIf(!("shouldUpgradeCallback" in http.createServer()))(
-    "passes all other requests with an Upgrade header to the application's routes",
-    () =>
-      inStore(
-        Effect.gen(function* () {
-          const echo = http.createServer((request, response) => request.pipe(response))
-          const server = yield* listening((ready) => echo.listen(0, "127.0.0.1", ready))
-          const { port } = server.address() as AddressInfo
-          const post = (at: string, upgrade: string) =>
-            Effect.promise(async () => {
-              const how = { method: "POST", headers: { connection: "upgrade, close", upgrade }, agent: false }
-              const [response] = await once(http.request(`http://127.0.0.1:${port}${at}`, how).end("body"), "response")
-              return text(response)
-            })
-          const others = Effect.all([post("/orders", "h2c"), post("/weft", "h2c"), post("/chat", "websocket")])
-          const first = yield* Scope.fork(yield* Effect.scope)
-          yield* Layer.buildWithScope(StoreServer.layerMount(app, { ...options, server, path: "/first" }), first)
-          yield* Layer.build(StoreServer.layerMount(app, { ...options, server }))
-          for (const ofFirst of [101, 200]) {
-            expect(yield* others).toEqual(["body", "body", "body"])
-            expect(yield* statusOf(`ws://127.0.0.1:${port}/weft`)).toBe(101)
-            expect(yield* statusOf(`ws://127.0.0.1:${port}/first`)).toBe(ofFirst)
-            yield* Scope.close(first, Exit.void)
-          }
-        })
-      )
-  )
+  it("passes all other requests with an Upgrade header to the application's routes", () =>
+    inStore(
+      Effect.gen(function* () {
+        const echo = http.createServer((request, response) => request.pipe(response))
+        const server = yield* listening((ready) => echo.listen(0, "127.0.0.1", ready))
+        const { port } = server.address() as AddressInfo
+        const post = (at: string, upgrade: string) =>
+          Effect.promise(async () => {
+            const how = { method: "POST", headers: { connection: "upgrade, close", upgrade }, agent: false }
+            const [response] = await once(http.request(`http://127.0.0.1:${port}${at}`, how).end("body"), "response")
+            return text(response)
+          })
+        const others = Effect.all([post("/orders", "h2c"), post("/weft", "h2c"), post("/chat", "websocket")])
+        const first = yield* Scope.fork(yield* Effect.scope)
+        yield* Layer.buildWithScope(StoreServer.layerMount(app, { ...options, server, path: "/first" }), first)
+        yield* Layer.build(StoreServer.layerMount(app, { ...options, server }))
+        for (const ofFirst of [101, 200]) {
+          expect(yield* others).toEqual(["body", "body", "body"])
+          expect(yield* statusOf(`ws://127.0.0.1:${port}/weft`)).toBe(101)
+          expect(yield* statusOf(`ws://127.0.0.1:${port}/first`)).toBe(ofFirst)
+          yield* Scope.close(first, Exit.void)
+        }
+      })
+    ))
 
   it("BrowserClient fails immediately against a plain RPC server, and the error names the alternatives", () =>
     inStore(

@@ -65,10 +65,8 @@ export const makeMount = (path: string): { server: SocketServer["Service"]; acce
 /** The paths of the mounts on each HTTP server, by their listeners. */
 const paths = sharedByCopies("mountedPaths", () => new WeakMap<object, string>())
 
-/** Node asks `shouldUpgradeCallback` since 22.21 and 24.9. */
-type HttpServer = Pick<Server, "listeners" | "off" | "on"> & {
-  shouldUpgradeCallback?: (request: IncomingMessage) => boolean
-}
+/** Node's types have `shouldUpgradeCallback` only as an option. */
+type HttpServer = Server & { shouldUpgradeCallback: (request: IncomingMessage) => boolean }
 
 const isWebSocketAt = (path: string | undefined, { headers, url }: IncomingMessage): boolean =>
   url?.split("?", 1)[0] === path && headers.upgrade?.toLowerCase() === "websocket"
@@ -85,7 +83,6 @@ const isUnwanted = (server: HttpServer, request: IncomingMessage): boolean =>
 const passOtherUpgrades = (server: HttpServer) =>
   Effect.suspend(() => {
     const before = server.shouldUpgradeCallback
-    if (before === undefined) return Effect.void
     const own = (request: IncomingMessage) => !isUnwanted(server, request) && before.call(server, request)
     server.shouldUpgradeCallback = own
     return Effect.addFinalizer(() =>
@@ -96,25 +93,18 @@ const passOtherUpgrades = (server: HttpServer) =>
   })
 
 /** Accepts the WebSockets of a server at a path, until the scope ends. */
-export const onUpgrades = (
-  server: HttpServer,
-  path: string,
-  accept: Accept
-): Effect.Effect<void, never, Scope.Scope> => {
+export const onUpgrades = (server: Server, path: string, accept: Accept): Effect.Effect<void, never, Scope.Scope> => {
   const listener: Accept = (request, socket, head) => {
-    if (isWebSocketAt(path, request)) return accept(request, socket, head)
-    // A Node without `shouldUpgradeCallback` passes every upgrade to the listeners. If none of them responded, the
-    // socket would stay open forever. So the first listener refuses a request that no mount wants.
-    if (server.listeners("upgrade")[0] === listener && isUnwanted(server, request))
-      socket.on("error", () => {}).end("HTTP/1.1 404 Not Found\r\nConnection: close\r\n\r\n", () => socket.destroy())
+    if (isWebSocketAt(path, request)) accept(request, socket, head)
   }
   paths.set(listener, path)
+  // In this order, the listener never gets a request that nobody answers.
   return Effect.andThen(
+    passOtherUpgrades(server as HttpServer),
     Effect.acquireRelease(
-      Effect.sync(() => server.on("upgrade", listener)),
+      Effect.sync(() => void server.on("upgrade", listener)),
       () => Effect.sync(() => server.off("upgrade", listener))
-    ),
-    passOtherUpgrades(server)
+    )
   )
 }
 
