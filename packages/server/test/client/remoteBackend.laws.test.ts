@@ -25,7 +25,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import { generousMillis } from "@weft/domain/test/timeouts"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
-import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
+import { layerHandlers } from "../support/wholeStore.ts"
 import * as RpcServer from "effect/rpc/RpcServer"
 import { listen, protocol, type Proxy, openRemote, proxy, storeServer as server } from "../support/connection.ts"
 

@@ -24,7 +24,7 @@ import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import * as Collections from "../../src/Collections.ts"
 import { oldestProtocol, protocol as ownProtocol, protocolTag } from "../../src/protocol/connection/protocols.ts"
 import { StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
-import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
+import { layerHandlers } from "../support/wholeStore.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { listen, protocol } from "../support/connection.ts"
 

@@ -25,7 +25,7 @@ import * as Socket from "effect/socket/Socket"
 import { SocketServer } from "effect/socket/SocketServer"
 import * as RemoteBackend from "../../src/client/RemoteBackend.ts"
 import { layerSerialization, StoreRpcs } from "../../src/protocol/store/StoreRpcs.ts"
-import { layerHandlers } from "../../src/serve/store/storeHandlers.ts"
+import { layerHandlers } from "./wholeStore.ts"
 
 const serialization = {
   ndjson: RpcSerialization.layerNdjson,
