@@ -11,6 +11,7 @@
  * a different template may compete for the pair's tuple. And the pair's taker must have searched the store for old
  * tuples, and found none.
  */
+/// <reference lib="es2026.collection" />
 import type { Cell } from "@weft/domain/core/commits/Commit"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { expiryOf } from "@weft/domain/core/values/ValueMetadata"
@@ -78,9 +79,12 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     const template = this.templates.templateOf(content)
     if (template === undefined) return void this.privateTickets.set(key, cell)
     const ticket = { key, cell, content, template, stamp: stampOf(key) }
-    const classes = getOrCreate(this.queues, template.mask, () => new Map<Key, Map<string, WaitQueue>>())
-    const queues = getOrCreate(classes, classOf(template.fields, template.mask), () => new Map<string, WaitQueue>())
-    getOrCreate(queues, queueNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
+    const classes = this.queues.getOrInsertComputed(template.mask, () => new Map<Key, Map<string, WaitQueue>>())
+    const queues = classes.getOrInsertComputed(
+      classOf(template.fields, template.mask),
+      () => new Map<string, WaitQueue>()
+    )
+    queues.getOrInsertComputed(queueNameOf(ticket), () => ({ template, tickets: new Map() })).tickets.set(key, ticket)
     this.tickets.set(key, ticket)
   }
 
@@ -154,7 +158,7 @@ export class FollowedSpace<T extends ReadonlyArray<unknown>> {
     let first: Cursor | undefined
     for (const [mask, classes] of this.queues) {
       for (const queue of classes.get(classOf(tuple, mask))?.values() ?? []) {
-        const cursor = getOrCreate(cursors, queue, () => cursorIn(queue))
+        const cursor = cursors.getOrInsertComputed(queue, () => cursorIn(queue))
         const match = matchOrFailure(queue.template, tuple)
         if (match === false) continue
         if (match !== true) {
@@ -186,8 +190,3 @@ const cursorIn = (queue: WaitQueue): Cursor => {
 /** Each private template has a wait queue of its own. */
 const queueNameOf = ({ key, content }: FoundTicket): string =>
   content.template === undefined ? key : JSON.stringify(content.template)
-
-export const getOrCreate = <K, V>(map: Map<K, V>, key: K, make: () => V): V => {
-  if (!map.has(key)) map.set(key, make())
-  return map.get(key)!
-}

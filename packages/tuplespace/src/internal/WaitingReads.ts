@@ -2,9 +2,10 @@
  * The reads of one process that wait in one space, indexed by the values in their templates. Often each caller waits
  * for a result of its own. If each tuple woke all readers, n results would cost n² wake-ups.
  */
+/// <reference lib="es2026.collection" />
 import type { Version } from "@weft/domain/core/commits/Version"
 import { type Compiled, isIndexableAt, literalsOf } from "../core/Template.ts"
-import { type FollowedTuple, getOrCreate } from "./FollowedSpace.ts"
+import type { FollowedTuple } from "./FollowedSpace.ts"
 
 /** A read that waits. */
 export interface Reader<T> {
@@ -26,8 +27,8 @@ export class WaitingReads<T extends ReadonlyArray<unknown>> {
 
   add(reader: Reader<T>): void {
     const { literals, mask } = reader.template
-    const byValues = getOrCreate(this.byMask, mask, () => new Map<unknown, Set<Reader<T>>>())
-    getOrCreate(byValues, literals, () => new Set<Reader<T>>()).add(reader)
+    const byValues = this.byMask.getOrInsertComputed(mask, () => new Map<unknown, Set<Reader<T>>>())
+    byValues.getOrInsertComputed(literals, () => new Set<Reader<T>>()).add(reader)
     this.all.add(reader)
   }
 
