@@ -172,7 +172,7 @@ export const beginIfAdmitted = Effect.fnUntraced(function* (
   yield* job.check
   const start = (yield* executions.entry(ref, "start"))!
   const [own, restored] = [yield* placeOf(executions, ref, start), withPayload(start)]
-  // An older release has put the interrupt into the inbox.
+  // 8045a955e stored such an interrupt in the inbox, instead of ending the execution.
   const isInterrupted = yield* executions.isInterrupted(ref)
   if (own?.[1].isWaiting === false && !isInterrupted) {
     const admitted = yield* Effect.flatMap(Store, ({ engine }) => storeNow(engine.backend))
