@@ -52,6 +52,10 @@ const pasted = (command: string): Array<string> =>
     .trimEnd()
     .split("\n")
 
+/** Returns the command in an error, with one of its two choices. */
+const chosen = (error: string, flag: "--gone" | "--renamed"): Array<string> =>
+  pasted(new RegExp(`(weft workflow release .*?) with .*?(${flag} .*?) if it is`).exec(error)!.slice(1).join(" "))
+
 const refusal = (text: string, exitCode = 1) => ({ exitCode, printed: "", errors: expect.stringContaining(text) })
 
 const stepsOf = (order: string) =>
@@ -65,13 +69,13 @@ it("the commands in the error of a stall work as pasted", () =>
       const { backend, weft } = yield* onFile
       const { resultOf } = yield* stopOrders(backend, "renamed-b", "removed-a")
       const removed = (yield* weft("workflow show Invoice removed-a")).printed
-      const [group, ...words] = pasted(/weft workflow release .*/.exec(removed)![0])
+      const [group, ...words] = chosen(removed, "--gone")
       expect(yield* weft(group!, ...words)).toMatchObject({ exitCode: 0, printed: words[2] })
       expect(yield* resultOf("removed-a")).toBe("free")
 
       const { printed } = yield* weft("workflow show Invoice renamed-b")
       expect(printed).toContain(`newWork   step pay\npassed    step ${oldName}, signal paid\n`)
-      const [, renamed] = /^failure .* release it with (.*), or if the old work is gone/m.exec(printed)!
+      const [, renamed] = /^failure .* with (--renamed .*) if it is the same work/m.exec(printed)!
       expect(yield* weft("workflow release Invoice renamed-b --json", ...pasted(`weft ${renamed}`))).toMatchObject({
         exitCode: 0,
         printed: `"${yield* Invoice.executionId({ order: "renamed-b" })}"`
@@ -158,7 +162,7 @@ it("problems prints the stack of a defect, and of no other failure", () =>
         { message: "2 failed executions", stacks },
         {
           message: "3 stalled executions, 2 of them with this error",
-          cause: expect.stringContaining("--all --gone"),
+          cause: expect.stringContaining("release Invoice --all with"),
           stacks
         }
       ])
@@ -227,7 +231,7 @@ it("check reports what a deploy would stop, on a file beside a running worker, a
       yield* old.stop
       const app = yield* deploy(backend, workflows)
       yield* Effect.andThen(app.pay("renamed-1"), app.reach("renamed-1", "stalled"))
-      const [group, ...words] = pasted(/weft workflow release .*/.exec(findings[0]!)![0])
+      const [group, ...words] = chosen(findings[0]!, "--renamed")
       expect(yield* weft(group!, ...words)).toMatchObject({ exitCode: 0, printed: "1" })
     })
   ))

@@ -74,7 +74,7 @@ const cases: Record<string, (tools: Tools) => Case> = {
     inOrder(does("a"), go),
     inOrder(WeftWorkflow.added("b"), transactional("b", stock.add(1)), does("a"), go),
     "unknown",
-    /behind the step "b"/
+    /first runs the step "b"/
   ],
   "a promise that hangs": () => [go, inOrder(promiseOf(60_000), go), "unknown", /promise/],
   "a new signal to another execution": () => {
@@ -125,7 +125,7 @@ law("the check groups executions by cause, with keys, the cure and its progress"
   const [renamed, thrown] = findings
   assert.deepStrictEqual([renamed!.count, renamed!.keys.length, thrown!.count, thrown!.keys], [7, 5, 1, ["h"]])
   assert.includeMembers(keys, [...renamed!.keys])
-  assert.include(renamed!.cure, "weft workflow release Law --all --gone a")
+  assert.include(renamed!.cure, "weft workflow release Law --all with --renamed a --to b")
   assert.match(thrown!.stack!, /RangeError.*check\.test\.ts/s)
   assert.deepStrictEqual(
     progress,

@@ -26,7 +26,7 @@ law("a renamed step keeps its result and its compensation, also after a rollback
   yield* inOrder(app.deploy(codeOf("pay")), app.send("go"))
   assert.include(
     yield* app.failure,
-    `--renamed charge --to pay, or if the old work is gone: weft workflow release Law ${app.id} --gone charge`
+    `Or run weft workflow release Law ${app.id} with --renamed charge --to pay if it is the same work, or with --gone charge --gone go if it is other work that must run`
   )
   assert.deepStrictEqual((yield* inspect.show(inspect.of(executions, "Law"), app.id))!.stall, {
     passed: [
@@ -47,6 +47,12 @@ law("a release of all that an operator has seen includes one whose retry is unde
   const releaseAll = inspect.releaseAll(inspect.of(executions, "Law"), renamed("charge", "pay"))
   const duringRetry = executions.queue("Law").process(() => Effect.provideService(releaseAll, SeenAt, seenAt))
   assert.strictEqual(yield* Effect.andThen(app.stop, duringRetry), 1)
+})
+
+law("the error of a removal does not offer a later step as its new name", function* ({ does }) {
+  const app = yield* deployed(inOrder(does("mail"), sleep("nap", 2_000), go))
+  yield* inOrder(app.deploy(inOrder(sleep("nap", 2_000), go, does("ship"))), app.send("go"))
+  assert.match(yield* app.failure, /gone and the new must run: weft workflow release Law \w+ --gone mail$/)
 })
 
 law("a renamed step keeps all its attempts", function* ({ log, note }) {

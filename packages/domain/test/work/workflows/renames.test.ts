@@ -195,7 +195,7 @@ law("a removal and an insertion stall until they have their markers", function* 
   const app = yield* deployed(inOrder(does("old"), does("charge"), go))
   const code = inOrder(does("new"), does("charge"), go, does("ship"))
   yield* inOrder(app.deploy(inOrder(removed("old"), code)), app.send("go"))
-  assert.match(yield* app.failure, /"new" is new.*reached the step "charge"\..*--gone charge --gone go$/)
+  assert.match(yield* app.failure, /"new" is new.*reached the step "charge"\..*--gone charge --gone go /)
   yield* inOrder(app.deploy(inOrder(added("new"), code)), app.resume)
   assert.match(yield* app.failure, /"ship" is new.*reached the step "old"\./)
   yield* inOrder(app.deploy(inOrder(removed("old"), code)), app.result)

@@ -79,8 +79,8 @@ const whyFailed = Effect.fnUntraced(function* (
   total: number
 ) {
   // The error of a stall ends with the command that releases it. With its id, no two stalls would have the same cause.
-  const { describe, examples } = failuresOf(jobs, ({ id, metadata }) =>
-    Workflows.whyFailed(metadata)?.replace(` ${id} --gone `, " --all --gone ")
+  const { describe, examples } = failuresOf(jobs, ({ metadata }) =>
+    Workflows.whyFailed(metadata)?.replace(/(weft workflow release .*?) \S+ (--gone|with) /, "$1 --all $2 ")
   )
   const stacks = (yield* Effect.forEach(examples, ({ id }) => Workflows.stackOf(found, id))).flatMap((it) => it ?? [])
   return { list, ...describe(plural(total, `${list} execution`), total), ...(stacks.length > 0 && { stacks }) }

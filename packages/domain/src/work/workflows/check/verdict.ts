@@ -12,7 +12,7 @@ import { wakesByItself } from "../run/Coroutine.ts"
 import { canStart, dueOf } from "../run/decisions/waitStatus.ts"
 import { defectsOf, isInterruptedChild } from "../run/defects.ts"
 import { runDry } from "../run/phases.ts"
-import { causeOf, cureOf, isPassedOver } from "../run/stalls.ts"
+import { causeOf, cureOf } from "../run/stalls.ts"
 import type { Wait } from "../run/Wait.ts"
 import { endOfDryRun, type WorkflowRun } from "../run/WorkflowRun.ts"
 import type { Stall } from "../stored/entries.ts"
@@ -58,6 +58,8 @@ const ofPause = (run: WorkflowRun): Judgement => {
     (dueOf(run, wait) !== undefined && !journal.loaded.some(([key]) => key[2] === "clock" && key[3] === wait.name))
   const hasInside = ({ label }: Wait) => unclaimed.all.some(({ around }) => around.includes(label))
   const blocker = passed === undefined ? waits.find(hasInside) : waits.find(mayClaim)
+  if (blocker !== undefined && unclaimed.isMarked("added", blocker.label))
+    return unknown(`it first runs ${describe(blocker.label)}, which is marked as added. The check stops there`)
   if (blocker !== undefined)
     return unknown(
       `it has work ${passed === undefined ? "inside" : "inside or behind"} ${describe(blocker.label)}, which has not finished`
@@ -80,7 +82,7 @@ const ofFunction = (run: WorkflowRun, exit: AnyExit | undefined): Judgement => {
 /** Judges the error with which a run's job would fail. These errors end with their advice. */
 const ofError = (run: WorkflowRun, cause: Cause.Cause<unknown>): Judgement => {
   const error = Cause.squash(cause)
-  if (isPassedOver(error)) return ofStall(run, error.stall, error.wait)
+  if (run.stalled !== undefined) return ofStall(run, run.stalled.stall, run.stalled.wait)
   if (error === endOfDryRun) return unknown("it changes another execution outside a step, which the check does not do")
   const text = messageOf(cause)
     .replace(/^.*? has (stalled, because|failed, and waits [^.]*\.) /, "")
@@ -110,13 +112,13 @@ export const judge = Effect.fnUntraced(function* (code: Replayable, id: string) 
   const job = { id } as WorkflowRun["job"]
   const { hasHalted, question, run } = yield* load(code, job, {}, true)
   if (!run.journal.has("start") || (yield* code.shared.executions.results.has(run.ref))) return undefined
-  const payload = yield* Effect.result(decodePayload(code, run))
-  if (Result.isFailure(payload)) return { key: id, judgement: ofError(run, Cause.fail(payload.failure)) }
+  const payload = yield* Effect.exit(decodePayload(code, run))
+  if (Exit.isFailure(payload)) return { key: id, judgement: ofError(run, payload.cause) }
   const key = Result.getOrElse(
-    Result.try(() => code.workflow.idempotencyKey(payload.success)),
+    Result.try(() => code.workflow.idempotencyKey(payload.value)),
     () => id
   )
   if (question !== undefined)
     return { key, judgement: unknown("an operator must first name the steps that it repeats") }
-  return { key, judgement: yield* replay(code, run, payload.success, hasHalted) }
+  return { key, judgement: yield* replay(code, run, payload.value, hasHalted) }
 })

@@ -24,7 +24,17 @@ import type * as DJobs from "../../jobs/DJobs.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { InWorkflow } from "../../../stm/context/inWorkflow.ts"
-import { type Entry, isFailure, isTimer, isWork, labelOf, type Path, prefixes, type Ref } from "../stored/entries.ts"
+import {
+  type Entry,
+  isFailure,
+  isTimer,
+  isWork,
+  labelOf,
+  type Path,
+  prefixes,
+  type Ref,
+  type Stall
+} from "../stored/entries.ts"
 import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
 import { keepingDefaults } from "../stored/keptDefaults.ts"
@@ -115,6 +125,8 @@ export class WorkflowRun implements RunState {
   hasLeftEarly = false
   /** Whether the run only replays, and starts and stores nothing (`runDry` of `phases.ts`). */
   isDry = false
+  /** Set once the run has stalled, because it has passed over work. `wait` is the new work. */
+  stalled: { readonly stall: Stall; readonly wait: Wait | undefined } | undefined
   readonly history: History
   readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)

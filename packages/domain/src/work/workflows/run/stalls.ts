@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import { shellWord } from "../../../core/shellWord.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
-import { labelOfWork } from "../stored/begunWork.ts"
+import { type Begun, begunWork, labelOfWork } from "../stored/begunWork.ts"
 import { ofStall, type Stall } from "../stored/entries.ts"
 import { codeDefect, together } from "../stored/Executions.ts"
 import { isSameKind, markerNameOf } from "../stored/release.ts"
@@ -13,7 +13,7 @@ import type { Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
 /** A `Stall` lists at most this much work, and its command this many names. With more, it stalls again after a release. */
-const [maxPassed, maxNamed] = [200, 10]
+const [maxPassed, maxNamed] = [200, 5]
 
 /** The error of a run whose code lacks compensations. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
@@ -36,40 +36,41 @@ export const hasThrown = (run: WorkflowRun, defect: unknown): Error =>
 export const causeOf = ({ next, passed }: Stall): string =>
   `${next === undefined ? "it fails" : `${describe(next)} is new to it`}, and this code has not reached ${describe(passed[0]!)}`
 
+/** Whether new work stands where some unclaimed work stood. It does not if the function has come to later work since. */
+const isInPlaceOf = ({ journal, patches, unclaimed }: WorkflowRun, { coroutine }: Wait, old: string): boolean => {
+  const { at } = unclaimed.all.find(({ label }) => label === old)!.entry
+  const isLater = ({ entry, kind, label }: Pick<Begun, "entry" | "kind" | "label">) =>
+    kind !== "awaited" && entry.at > at && patches.reached.hasLabel(label)
+  return coroutine.parent !== undefined || coroutine.step !== undefined || begunWork(journal, isLater).length === 0
+}
+
 /**
- * Returns the markers and the command that end a stall. `wait` is the new work. A job cuts the middle out of a long
- * error, so the command comes last.
+ * Returns the markers and the command that end a stall. `wait` is the new work. If that may be the old work renamed,
+ * either release can do harm: one repeats it, and the other skips it. So the command is not complete without a choice.
  */
 export const cureOf = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait, target = run.ref[1]): string => {
-  const [outer, old] = [wait?.coroutine.step, next && passed.find((label) => isSameKind(label, next))]
+  const [outer, old] = [wait?.coroutine.step, passed[0]!]
   const markers = outer
-    ? `If ${describe(outer.label)} may take another path each time, annotate it with Nondeterministic. Otherwise use removed, patched or added`
+    ? `If ${describe(outer.label)} may take another path each time, annotate it with Nondeterministic. Otherwise use removed, added or patched`
     : "Use WeftWorkflow.removed, added, or patched (also for a rename)"
-  const flags = [...new Set(passed.map(markerNameOf))].slice(0, maxNamed).flatMap((name) => ["--gone", name])
-  const gone = commandOf(run.shared.executions, "release", [run.ref[0], target], ...flags)
-  const renamed = old && ["--renamed", markerNameOf(old), "--to", markerNameOf(next!)].map(shellWord).join(" ")
-  return `${markers}. ${renamed ? `Or release it with ${renamed}, or if the old work is gone` : "Or release it, if the old work is gone"}: ${gone}`
+  const command = commandOf(run.shared.executions, "release", [run.ref[0], target])
+  const names = [...new Set(passed.map(markerNameOf))].slice(0, maxNamed)
+  const gone = names.map((name) => `--gone ${shellWord(name)}`).join(" ")
+  if (next === undefined || !isSameKind(old, next) || !isInPlaceOf(run, wait!, old))
+    return `${markers}. Or, if the old work is gone${next ? " and the new must run" : ""}: ${command} ${gone}`
+  const renamed = ["--renamed", names[0]!, "--to", markerNameOf(next)].map(shellWord).join(" ")
+  return `${markers}. Or run ${command} with ${renamed} if it is the same work, or with ${gone} if it is other work that must run`
 }
 
-/** The error of a run that has passed over work. It leaves the job to workers with other code. */
-class PassedOver extends UnreadableWork {
-  readonly stall: Stall
-  readonly wait: Wait | undefined
-
-  constructor(run: WorkflowRun, stall: Stall, wait: Wait | undefined) {
-    super(`${run.label} has stalled, because ${causeOf(stall)}. Nothing was repeated. ${cureOf(run, stall, wait)}`)
-    this.stall = stall
-    this.wait = wait
-  }
-}
-
-/** A type id of its own would replace that of `UnreadableWork`. */
-export const isPassedOver = (error: unknown): error is PassedOver => UnreadableWork.is(error) && "stall" in error
-
-/** Stores a stall for a later release, and fails. It stores no other change, which may be the work of a broken deploy. */
+/**
+ * Stores a stall for a later release, and fails, which leaves the job to workers with other code. It stores no other
+ * change, which may be the work of a broken deploy.
+ */
 export const stallAt = (run: WorkflowRun, passed: ReadonlyArray<string>, wait?: Wait) => {
   const { isDry, nowMillis: at, storage } = run
   const stall = { passed: passed.slice(0, maxPassed), ...(wait && { next: labelOfWork(wait.kind, wait.name) }) }
   const record = Effect.all([storage.fence, storage.record("awaited", ofStall, { at, value: { stall } })], together)
-  return Effect.andThen(isDry ? Effect.void : Tx.transact(record), Effect.fail(new PassedOver(run, stall, wait)))
+  const text = `${run.label} has stalled, because ${causeOf(stall)}. Nothing was repeated. ${cureOf(run, stall, wait)}`
+  run.stalled = { stall, wait }
+  return Effect.andThen(isDry ? Effect.void : Tx.transact(record), Effect.fail(new UnreadableWork(text)))
 }
