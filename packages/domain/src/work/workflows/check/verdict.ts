@@ -37,9 +37,9 @@ const unknown = (cause: string, cure = "Look at your changes to that code yourse
   cure
 })
 
-const ofStall = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait): Judgement => {
+const ofStall = (run: WorkflowRun, stall: Stall, wait?: Wait): Judgement => {
   // Executions that are further on have passed over more. They belong to the same group.
-  const first = { passed: passed.slice(0, 1), ...(next !== undefined && { next }) }
+  const first = { ...stall, passed: stall.passed.slice(0, 1) }
   return { verdict: "stalls", cause: causeOf(first), cure: cureOf(run, first, wait, "--all") }
 }
 
@@ -64,7 +64,9 @@ const ofPause = (run: WorkflowRun): Judgement => {
     return unknown(
       `it has work ${passed === undefined ? "inside" : "inside or behind"} ${describe(blocker.label)}, which has not finished`
     )
-  if (passed === undefined) return continues
+  const [owed] = run.compensationLog.missing
+  const undone = owed && `this code does not reach the compensation of ${describe(owed)}, so it stalls if it fails`
+  if (passed === undefined) return undone ? unknown(undone, "Keep that compensation for these executions") : continues
   const cause = `this code has passed over ${describe(passed)}. Unless it comes back to that, it stalls at its next new work`
   return { verdict: "mayStall", cause, cure: cureOf(run, { passed: [passed] }, undefined, "--all") }
 }
@@ -72,9 +74,10 @@ const ofPause = (run: WorkflowRun): Judgement => {
 /** Judges the exit of the function, or its absence. The run must still be open. */
 const ofFunction = (run: WorkflowRun, exit: AnyExit | undefined): Judgement => {
   if (exit === undefined) return ofPause(run)
-  const isOwn = (defect: unknown) => !run.failures.isOfOutcome(defect) && !isInterruptedChild(defect)
-  const own = Exit.isFailure(exit) && run.state._tag === "running" ? defectsOf(exit.cause).filter(isOwn) : []
-  if (own.length === 0) return continues
+  const defects = Exit.isFailure(exit) && run.state._tag === "running" ? defectsOf(exit.cause) : []
+  const own = defects.filter((defect) => !isInterruptedChild(defect))
+  // Beside the defect of a step, Effect may turn a typed error into another defect.
+  if (own.length === 0 || own.some((defect) => run.failures.isOfOutcome(defect))) return continues
   const cause = Cause.die(own.at(-1))
   return { verdict: "throws", cause: messageOf(cause), cure: "Fix that defect", stack: describeCause(cause) }
 }

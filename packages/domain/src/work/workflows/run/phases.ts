@@ -144,7 +144,7 @@ const finalExitOf = Effect.fnUntraced(function* (run: WorkflowRun, exit: AnyExit
   const defects = uncapturedDefects(instance.workflow, exit.cause)
   const own = defects.filter((defect) => !run.failures.isOfOutcome(defect))
   // No deploy removes a defect that is stored in an outcome. Only a resume repeats that work.
-  const needsResume = defects.length > 0 && own.length === 0 && capturesDefects(instance.workflow) === undefined
+  const needsResume = own.length < defects.length && capturesDefects(instance.workflow) === undefined
   const halts = !isInterruption(exit) && (needsResume || Context.get(annotations, Workflow.SuspendOnFailure))
   // `escapes`: the failure does not become the execution's result, so the job fails and is retried.
   const escapes = isInterruption(exit) || defects.length > 0

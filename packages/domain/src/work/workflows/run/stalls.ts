@@ -15,6 +15,12 @@ import type { WorkflowRun } from "./WorkflowRun.ts"
 /** A `Stall` lists at most this much work, and its command this many names. With more, it stalls again after a release. */
 const [maxPassed, maxNamed] = [200, 5]
 
+/** Returns the labels of the other new work that is held back. Any of it may be the old work under a new name. */
+const heldBeside = ({ unclaimed, waits }: WorkflowRun, wait: Wait): ReadonlyArray<string> =>
+  [...waits.values()]
+    .slice(0, maxPassed)
+    .flatMap((it) => (it !== wait && unclaimed.holding(it).length > 0 ? labelOfWork(it.kind, it.name) : []))
+
 /** The error of a run whose code lacks compensations. */
 export const lacksCompensations = (run: WorkflowRun, instead: string, cause?: unknown): Error =>
   new Error(
@@ -48,7 +54,12 @@ const isInPlaceOf = ({ journal, patches, unclaimed }: WorkflowRun, { coroutine }
  * Returns the markers and the command that end a stall. `wait` is the new work. If that may be the old work renamed,
  * either release can do harm: one repeats it, and the other skips it. So the command is not complete without a choice.
  */
-export const cureOf = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait, target = run.ref[1]): string => {
+export const cureOf = (
+  run: WorkflowRun,
+  { beside = [], next, passed }: Stall,
+  wait?: Wait,
+  target = run.ref[1]
+): string => {
   const [outer, old] = [wait?.coroutine.step, passed[0]!]
   const markers = outer
     ? `If ${describe(outer.label)} may take another path each time, annotate it with Nondeterministic. Otherwise use removed, added or patched`
@@ -58,7 +69,8 @@ export const cureOf = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait, t
   const gone = names.map((name) => `--gone ${shellWord(name)}`).join(" ")
   if (next === undefined || !isSameKind(old, next) || !isInPlaceOf(run, wait!, old))
     return `${markers}. Or, if the old work is gone${next ? " and the new must run" : ""}: ${command} ${gone}`
-  const renamed = ["--renamed", names[0]!, "--to", markerNameOf(next)].map(shellWord).join(" ")
+  const to = beside.some((label) => isSameKind(label, old)) ? "NEW_NAME" : markerNameOf(next)
+  const renamed = ["--renamed", names[0]!, "--to", to].map(shellWord).join(" ")
   return `${markers}. Or run ${command} with ${renamed} if it is the same work, or with ${gone} if it is other work that must run`
 }
 
@@ -68,7 +80,8 @@ export const cureOf = (run: WorkflowRun, { next, passed }: Stall, wait?: Wait, t
  */
 export const stallAt = (run: WorkflowRun, passed: ReadonlyArray<string>, wait?: Wait) => {
   const { isDry, nowMillis: at, storage } = run
-  const stall = { passed: passed.slice(0, maxPassed), ...(wait && { next: labelOfWork(wait.kind, wait.name) }) }
+  const held = wait && { next: labelOfWork(wait.kind, wait.name), beside: heldBeside(run, wait) }
+  const stall = { passed: passed.slice(0, maxPassed), ...held }
   const record = Effect.all([storage.fence, storage.record("awaited", ofStall, { at, value: { stall } })], together)
   const text = `${run.label} has stalled, because ${causeOf(stall)}. Nothing was repeated. ${cureOf(run, stall, wait)}`
   run.stalled = { stall, wait }

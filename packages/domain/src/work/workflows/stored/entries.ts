@@ -119,8 +119,15 @@ export type TakenPatch = {
   readonly bypass?: "possible" | "waived"
 }
 
-/** The labels of the work that a run has passed over, and of the new work before which it has stalled, if any. */
-export type Stall = { readonly passed: ReadonlyArray<string>; readonly next?: string }
+/**
+ * The labels of the work that a run has passed over, and of the new work before which it has stalled, if any. `beside`
+ * has the new work in other branches.
+ */
+export type Stall = {
+  readonly passed: ReadonlyArray<string>
+  readonly next?: string
+  readonly beside?: ReadonlyArray<string>
+}
 
 /** The value of each kind of entry. A kind that occurs once has the name "". */
 export interface Values {

@@ -71,8 +71,10 @@ export const tryRelease = Effect.fnUntraced(function* (
 ) {
   const { inbox, journal, results } = executions
   const [entry, hasEnded] = yield* Effect.all([executions.entry(ref, "awaited", ofStall), results.has(ref)], together)
-  const stall = entry?.value?.stall
-  if (stall === undefined || hasEnded) return "it has not stalled at work that its code has passed over"
+  const stored = entry?.value?.stall
+  if (stored === undefined || hasEnded) return "it has not stalled at work that its code has passed over"
+  const beside = stored.beside?.find((label) => givenNamesOf(label).some((name) => name === release.renamed?.to))
+  const stall = beside === undefined ? stored : { ...stored, next: beside }
   const labels = select(stall, release, isBulk)
   if (typeof labels === "string") return labels
   const mark = Effect.fnUntraced(function* (label: string) {

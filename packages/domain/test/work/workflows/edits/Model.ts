@@ -57,6 +57,7 @@ export class Model implements Observer {
   private earlier = { entered: new Set<number>(), past: new Map<number, Site>() }
   /** The work that an operator has called gone, or whose branch has lost inside a step. */
   private readonly excused = new Set<number>()
+  private readonly cleanups = new Set<number>()
   private count = 0
 
   constructor(now: () => number) {
@@ -81,7 +82,8 @@ export class Model implements Observer {
     for (const site of this.sites.filter(test)) {
       // Code need not repeat the cleanup after a bug or an interruption. No release records what a cleanup follows.
       const mayBeLeft = this.since.throws > 0 || this.isOfRelease || parentsOf(site, "race", "raceFirst", "abort")[0]
-      if (!(mayBeLeft && handlerOf(site, "ensuring", "onError"))) this.past.getOrInsert(site.node.id, site)
+      if (mayBeLeft && handlerOf(site, "ensuring", "onError")) this.cleanups.add(site.node.id)
+      if (!this.cleanups.has(site.node.id)) this.past.getOrInsert(site.node.id, site)
     }
   }
 
@@ -94,6 +96,12 @@ export class Model implements Observer {
   /** The operator has called this work gone, and so all that is inside it. */
   excuse(nodes: ReadonlyArray<Node>): void {
     for (const { id } of nodesIn(nodes)) this.excused.add(id)
+  }
+
+  /** A resume may repeat a step whose attempts have all failed. The defect may stem from that failure, as by `orDie`. */
+  resumes(): void {
+    for (const { node } of this.sites)
+      if (node.failures === 3) for (const known of [this.results, this.starts, this.past]) known.delete(node.id)
   }
 
   runs(): void {

@@ -56,7 +56,7 @@ class World {
   private readonly server = MemoryBackend.make()
   /** The nodes of all versions of the code. */
   private readonly nodes: Block
-  /** The names of the work inside a step or a cleanup that a release has come to, if it records no places. */
+  /** The names of the work that a release has come to, without recording in which step or cleanup. */
   private readonly unplaced = new Set<string>()
   private weft: Weft
   private code: Code
@@ -192,12 +192,13 @@ class World {
   }
 
   private upgrade() {
-    for (const site of this.weft.recordsPlaces ? [] : sitesIn(this.code.body))
-      if (
-        this.model.entered.has(site.node.id) &&
-        (parentsOf(site, "step")[0] ?? handlerOf(site, "ensuring", "onError"))
-      )
-        this.unplaced.add(site.node.name!)
+    for (const site of sitesIn(this.code.body).filter(({ node }) => this.model.entered.has(node.id))) {
+      const steps = parentsOf(site, "step")
+      // No release records where it has waited for a signal that it has not received.
+      const isLeft = is(site.node, "signal") && steps.some(({ varies }) => varies)
+      const isNested = steps.length > 0 || handlerOf(site, "ensuring", "onError") !== undefined
+      if (isLeft || (isNested && !this.weft.recordsPlaces)) this.unplaced.add(site.node.name!)
+    }
     this.weft = current
     this.model.isOfRelease = false
     return this.connect()
@@ -242,7 +243,7 @@ class World {
       if (mustEnd) model.expect(hasEnded, "code that fits never stops", detail)
       if (mustEnd) model.expect(!/stalls|mayStall|throws/.test(`${verdict}`), "the check passes code that fits", detail)
       // A bug, or a name that a move has put in two places, may lie beyond the part that the check has replayed.
-      const isBeyond = throws > 0 || /reaches .* twice/.test(`${seen.failure}`)
+      const isBeyond = throws > 0 || /reaches .* twice|has received .* already/.test(`${seen.failure}`)
       if (verdict === "continues") model.expect(hasEnded || isBeyond, "what the check passes continues", detail)
       if (verdict === "stalls" || verdict === "throws")
         model.expect(!hasEnded && (begins === 0 || verdict === "throws"), "what the check refuses stops", detail)
@@ -270,6 +271,7 @@ class World {
   private resume() {
     return Effect.gen({ self: this }, function* () {
       const { state } = yield* this.look()
+      if (state === "failed") this.model.resumes()
       if (state !== "ended") yield* this.call(WeftWorkflow.resume(Order, this.id))
     })
   }

@@ -3,7 +3,7 @@ import { assert } from "@effect/vitest"
 import { Effect } from "effect"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, signal, sleep, step } from "../../../support/workflows/support.ts"
-import { deployed, failingStep, inOrder, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
+import { deployed, failingStep, inOrder, inParallel, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
 
 type App = Effect.Success<ReturnType<typeof deployed>>
 
@@ -65,4 +65,41 @@ law("the check passes a step behind a short sleep that a stop has not stored", f
     app.workflow.toLayer(() => Effect.andThen(go, code) as Effect.Effect<void>)
   )
   assert.deepStrictEqual([counts.mayStall, counts.unknown], [0, 1])
+})
+
+law("a rename can be released although new work in another branch is held back first", function* ({ does, log }) {
+  const app = yield* deployed(inOrder(does("charge"), go))
+  yield* inOrder(app.deploy(inOrder(inParallel(does("mail"), does("pay")), go)), app.resume)
+  assert.include(yield* app.failure, "--renamed charge --to NEW_NAME")
+  yield* inOrder(
+    app.call(WeftWorkflow.release(app.workflow, app.id, { renamed: { from: "charge", to: "pay" } })),
+    wait3s
+  )
+  assert.deepStrictEqual((yield* executions.entry(["Law", app.id], "awaited", "step charge/1"))?.value, {
+    renamedTo: "step pay/1"
+  })
+  assert.deepStrictEqual(log, ["charge"])
+})
+
+law("a resume repeats a step whose bug has hit the cleanup after a typed error", function* ({ does, log }) {
+  const { call, end } = makeOutage(Effect.die("a bug"))
+  const guarded = Effect.ensuring(Effect.fail("no"), Effect.orDie(step("unlock", call)))
+  const app = yield* deployed(
+    inOrder(
+      Effect.catch(guarded, () => Effect.void),
+      does("ship")
+    ),
+    { isPlain: true }
+  )
+  yield* inOrder(end, app.resume, wait3s)
+  assert.deepStrictEqual(log, ["ship"])
+})
+
+law("the check names a compensation that is owed, and that the code lacks", function* ({ does, undone }) {
+  const old = inOrder(undone(does("charge"), "refund"), undone(step("ship", go), "recall"))
+  const app = yield* deployed(old)
+  const check = (code: WorkflowCode) => WeftWorkflow.check(app.workflow.toLayer(() => code as Effect.Effect<void>))
+  const { findings } = yield* check(inOrder(WeftWorkflow.removed("charge", "ship"), go))
+  assert.match(findings[0]!.cause, /compensation of the step "charge"/)
+  assert.notMatch((yield* check(old)).findings[0]!.cause, /compensation/)
 })
