@@ -9,7 +9,7 @@ import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import { invalidInput } from "../../../backend/errors.ts"
 import * as Tx from "../../../stm/Tx.ts"
-import { choiceOf, isWork, labelOf, ofStall, type Ref, splitLabel, type Stall } from "./entries.ts"
+import { choiceOf, isWork, labelOf, ofStall, prefixes, type Ref, splitLabel, type Stall } from "./entries.ts"
 import { type Executions, now, together } from "./Executions.ts"
 import type { Journal } from "./Journal.ts"
 import { describe, listOf } from "./timeline.ts"
@@ -33,7 +33,13 @@ export const aliasesIn = (journal: Journal): ((kind: "step" | "signal", name: st
   const aliases = new Map<string, string>()
   for (const [label, { value }] of journal.all("awaited"))
     if (value?.renamedTo !== undefined) aliases.set(labelOf(splitLabel(label)[0], plain(value.renamedTo)), plain(label))
-  return (kind, name) => (aliases.size > 0 ? aliases.get(labelOf(kind, name)) : undefined) ?? name
+  // The backoffs of `Activity.retry` are named after their step, and must not be slept again.
+  const ofBackoff = (name: string) => {
+    const [from, to] = [name.indexOf(prefixes.retry) + prefixes.retry.length, name.lastIndexOf("/")]
+    const step = name.includes(prefixes.retry) ? aliases.get(labelOf("step", name.slice(from, to))) : undefined
+    return step === undefined ? name : name.slice(0, from) + step + name.slice(to)
+  }
+  return (kind, name) => (aliases.size > 0 ? (aliases.get(labelOf(kind, name)) ?? ofBackoff(name)) : name)
 }
 
 /** Returns the stall of a journal as operators see it. `mayBeRenamed`: the new work can take over that result. */

@@ -57,7 +57,8 @@ export class Model implements Observer {
   private earlier = { entered: new Set<number>(), past: new Map<number, Site>() }
   /** The work that an operator has called gone, or whose branch has lost inside a step. */
   private readonly excused = new Set<number>()
-  private readonly cleanups = new Set<number>()
+  /** The work that code need not come back to. */
+  private readonly left = new Set<number>()
   private count = 0
 
   constructor(now: () => number) {
@@ -82,8 +83,8 @@ export class Model implements Observer {
     for (const site of this.sites.filter(test)) {
       // Code need not repeat the cleanup after a bug or an interruption. No release records what a cleanup follows.
       const mayBeLeft = this.since.throws > 0 || this.isOfRelease || parentsOf(site, "race", "raceFirst", "abort")[0]
-      if (mayBeLeft && handlerOf(site, "ensuring", "onError")) this.cleanups.add(site.node.id)
-      if (!this.cleanups.has(site.node.id)) this.past.getOrInsert(site.node.id, site)
+      if (mayBeLeft && handlerOf(site, "ensuring", "onError")) this.left.add(site.node.id)
+      this.past.getOrInsert(site.node.id, site)
     }
   }
 
@@ -151,6 +152,9 @@ export class Model implements Observer {
   }
 
   wins(race: Node, branch: number): void {
+    // A child that has lost is stopped, and the journal says so.
+    for (const node of nodesIn(race.blocks[1 - branch]!))
+      if (is(node, "child") && !this.results.has(node.id)) this.left.add(node.id)
     if (stepsAround(this.siteOf(race.id)!).length > 0) this.excuse(race.blocks[1 - branch]!)
   }
 
@@ -174,7 +178,7 @@ export class Model implements Observer {
     if (is(node, "sleep") && !node.isStored && stepsAround(site).length > 0) return
     for (const [id, old] of this.earlier.past) {
       const shared = parentsOf(site, "step").findLast((step) => stepsAround(old).includes(step.id))
-      if (this.excused.has(id) || this.isMarked("removed", old.node) || shared?.varies) continue
+      if (this.excused.has(id) || this.left.has(id) || this.isMarked("removed", old.node) || shared?.varies) continue
       const [now, detail] = [this.siteOf(id), `${node.name} and ${old.node.name}`]
       const isAround = (it: Node) => site.path.some(({ parent }) => parent?.id === it.id)
       // Each replay of the new work's step comes to these.

@@ -1,6 +1,7 @@
 /** The faults that the random stories of this folder have found, and the guards that they seldom need. */
 import { assert } from "@effect/vitest"
-import { Effect } from "effect"
+import { Effect, Schedule } from "effect"
+import { Activity } from "effect/workflow"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, signal, sleep, step } from "../../../support/workflows/support.ts"
 import { deployed, failingStep, inOrder, inParallel, law, makeOutage, wait3s, type WorkflowCode } from "../laws.ts"
@@ -102,4 +103,17 @@ law("the check names a compensation that is owed, and that the code lacks", func
   const { findings } = yield* check(inOrder(WeftWorkflow.removed("charge", "ship"), go))
   assert.match(findings[0]!.cause, /compensation of the step "charge"/)
   assert.notMatch((yield* check(old)).findings[0]!.cause, /compensation/)
+})
+
+law("a renamed step does not sleep its backoffs again", function* ({ does, log }) {
+  const second = Activity.CurrentAttempt.use((attempt) => (attempt === 1 ? Effect.fail("no") : Effect.void))
+  const codeOf = (name: string) =>
+    inOrder(Activity.retry(step(name, second), { schedule: Schedule.spaced("10 minutes") }), go, does("ship"))
+  const app = yield* deployed(codeOf("charge"))
+  yield* inOrder(Effect.sleep("11 minutes"), app.deploy(codeOf("pay")), app.send("go"), wait3s)
+  yield* inOrder(
+    app.call(WeftWorkflow.release(app.workflow, app.id, { renamed: { from: "charge", to: "pay" } })),
+    wait3s
+  )
+  assert.deepStrictEqual(log, ["ship"])
 })
