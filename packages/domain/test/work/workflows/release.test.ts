@@ -55,6 +55,12 @@ law("the error of a removal does not offer a later step as its new name", functi
   assert.match(yield* app.failure, /gone and the new must run: weft workflow release Law \w+ --gone mail$/)
 })
 
+law("the error of a rename behind a removed sleep offers that rename", function* ({ does }) {
+  const app = yield* deployed(inOrder(sleep("nap", 500), does("charge"), go))
+  yield* inOrder(app.deploy(inOrder(does("pay"), go)), app.resume)
+  assert.include(yield* app.failure, "with --renamed charge --to pay if it is the same work")
+})
+
 law("a renamed step keeps all its attempts", function* ({ log, note }) {
   const second = Activity.CurrentAttempt.use((attempt) => (attempt === 1 ? Effect.fail("no") : note("paid")))
   const codeOf = (name: string) => inOrder(Activity.retry(step(name, second), { schedule: Schedule.spaced(100) }), go)

@@ -38,9 +38,8 @@ const unknown = (cause: string, cure = "Look at your changes to that code yourse
 })
 
 const ofStall = (run: WorkflowRun, stall: Stall, wait?: Wait): Judgement => {
-  // Executions that are further on have passed over more. They belong to the same group.
-  const first = { ...stall, passed: stall.passed.slice(0, 1) }
-  return { verdict: "stalls", cause: causeOf(first), cure: cureOf(run, first, wait, "--all") }
+  // The cause names only the first old work, so executions that are further on belong to the same group.
+  return { verdict: "stalls", cause: causeOf(stall), cure: cureOf(run, stall, wait, "--all") }
 }
 
 /** Judges a run that has stopped where a worker would start work or wait. */

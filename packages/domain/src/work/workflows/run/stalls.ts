@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import { shellWord } from "../../../core/shellWord.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
-import { type Begun, begunWork, labelOfWork } from "../stored/begunWork.ts"
+import { begunWork, labelOfWork } from "../stored/begunWork.ts"
 import { ofStall, type Stall } from "../stored/entries.ts"
 import { codeDefect, together } from "../stored/Executions.ts"
 import { isSameKind, markerNameOf } from "../stored/release.ts"
@@ -42,12 +42,19 @@ export const hasThrown = (run: WorkflowRun, defect: unknown): Error =>
 export const causeOf = ({ next, passed }: Stall): string =>
   `${next === undefined ? "it fails" : `${describe(next)} is new to it`}, and this code has not reached ${describe(passed[0]!)}`
 
-/** Whether new work stands where some unclaimed work stood. It does not if the function has come to later work since. */
-const isInPlaceOf = ({ journal, patches, unclaimed }: WorkflowRun, { coroutine }: Wait, old: string): boolean => {
-  const { at } = unclaimed.all.find(({ label }) => label === old)!.entry
-  const isLater = ({ entry, kind, label }: Pick<Begun, "entry" | "kind" | "label">) =>
-    kind !== "awaited" && entry.at > at && patches.reached.hasLabel(label)
-  return coroutine.parent !== undefined || coroutine.step !== undefined || begunWork(journal, isLater).length === 0
+/** Returns the old work that a new wait may be. That is none which the function has left behind by coming to later work. */
+const oldNameOf = (
+  { journal, patches, unclaimed }: WorkflowRun,
+  wait: Wait,
+  passed: Stall["passed"]
+): string | undefined => {
+  const isSequential = wait.coroutine.parent === undefined && wait.coroutine.step === undefined
+  const reached = begunWork(journal, ({ kind, label }) => kind !== "awaited" && patches.reached.hasLabel(label))
+  const since = (isSequential ? reached.at(-1)?.entry.at : undefined) ?? -Infinity
+  const next = labelOfWork(wait.kind, wait.name)
+  return unclaimed.all.find(
+    ({ entry, label }) => entry.at >= since && isSameKind(label, next) && passed.includes(label)
+  )?.label
 }
 
 /**
@@ -60,17 +67,17 @@ export const cureOf = (
   wait?: Wait,
   target = run.ref[1]
 ): string => {
-  const [outer, old] = [wait?.coroutine.step, passed[0]!]
+  const [outer, old] = [wait?.coroutine.step, wait && oldNameOf(run, wait, passed)]
   const markers = outer
     ? `If ${describe(outer.label)} may take another path each time, annotate it with Nondeterministic. Otherwise use removed, added or patched`
     : "Use WeftWorkflow.removed, added, or patched (also for a rename)"
   const command = commandOf(run.shared.executions, "release", [run.ref[0], target])
   const names = [...new Set(passed.map(markerNameOf))].slice(0, maxNamed)
   const gone = names.map((name) => `--gone ${shellWord(name)}`).join(" ")
-  if (next === undefined || !isSameKind(old, next) || !isInPlaceOf(run, wait!, old))
+  if (old === undefined)
     return `${markers}. Or, if the old work is gone${next ? " and the new must run" : ""}: ${command} ${gone}`
-  const to = beside.some((label) => isSameKind(label, old)) ? "NEW_NAME" : markerNameOf(next)
-  const renamed = ["--renamed", names[0]!, "--to", to].map(shellWord).join(" ")
+  const to = beside.some((label) => isSameKind(label, old)) ? "NEW_NAME" : markerNameOf(next!)
+  const renamed = ["--renamed", markerNameOf(old), "--to", to].map(shellWord).join(" ")
   return `${markers}. Or run ${command} with ${renamed} if it is the same work, or with ${gone} if it is other work that must run`
 }
 
