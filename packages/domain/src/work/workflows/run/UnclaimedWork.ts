@@ -98,7 +98,7 @@ export class UnclaimedWork {
   }
 
   /** Records that the branch which began some work was interrupted, unless its whole step was. */
-  private noteLoss(label: string, { step }: Coroutine): void {
+  noteLoss(label: string, { step }: Coroutine): void {
     const { journal, state, waits } = this.run
     const entry = journal.get("awaited", label)
     const goesOn = [...waits.values()].some((wait) => wait === step && wait.state._tag === "running")

@@ -35,6 +35,7 @@ import {
   type Ref,
   type Stall
 } from "../stored/entries.ts"
+import { labelOfWork } from "../stored/begunWork.ts"
 import { WorkflowFailed } from "../stored/Executions.ts"
 import type { Journal } from "../stored/Journal.ts"
 import { keepingDefaults } from "../stored/keptDefaults.ts"
@@ -493,6 +494,9 @@ export class WorkflowRun implements RunState {
   private remove(wait: Wait, headStart: HeadStart | undefined): void {
     this.waits.delete(wait.id)
     this.unclaimed.held.delete(wait)
+    // The cleanup of that branch may outlast the run.
+    if (wait.coroutine.step !== undefined && isCancelled(wait))
+      this.unclaimed.noteLoss(labelOfWork(wait.kind, wait.name), wait.coroutine)
     // A replay does not run the code inside a finished step or race. So the coroutine learns from the history which
     // signals that code has received.
     for (const label of this.history.deliveredInside(wait.id))

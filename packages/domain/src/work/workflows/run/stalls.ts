@@ -1,4 +1,5 @@
 /** The errors of a run whose code does not fit its journal, or has a bug. Its job is retried, so a deploy can fix it. */
+import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { shellWord } from "../../../core/shellWord.ts"
 import * as Tx from "../../../stm/Tx.ts"
@@ -92,5 +93,8 @@ export const stallAt = (run: WorkflowRun, passed: ReadonlyArray<string>, wait?: 
   const record = Effect.all([storage.fence, storage.record("awaited", ofStall, { at, value: { stall } })], together)
   const text = `${run.label} has stalled, because ${causeOf(stall)}. Nothing was repeated. ${cureOf(run, stall, wait)}`
   run.stalled = { stall, wait }
-  return Effect.andThen(isDry ? Effect.void : Tx.transact(record), Effect.fail(new UnreadableWork(text)))
+  return Effect.andThen(
+    isDry ? Effect.void : Tx.transact(record),
+    Effect.failCause(Cause.fail(new UnreadableWork(text)))
+  )
 }

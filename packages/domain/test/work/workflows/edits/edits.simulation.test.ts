@@ -6,6 +6,9 @@ import { it } from "vitest"
 import { judge } from "./judge.ts"
 import { current } from "./play.ts"
 
+/** 2635: a step restarts while a branch that has lost is in its cleanup, and ends that branch before its child. */
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [2635] : []
+
 it("no deploy harms a random workflow, and the check tells beforehand", { timeout: 7_200_000 }, () =>
-  judge(current, "edits.simulation", 60)
+  judge(current, "edits.simulation", 60, knownSeeds)
 )

@@ -16,10 +16,15 @@ export const describeFault = async (story: Story, first: Weft): Promise<string> 
 }
 
 /** `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds. */
-export const judge = async (first: Weft, file: string, usualCount: number): Promise<void> => {
+export const judge = async (
+  first: Weft,
+  file: string,
+  usualCount: number,
+  known: ReadonlyArray<number> = []
+): Promise<void> => {
   const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : usualCount))
   const from = chooseSeed()
-  for (let seed = from; seed < from + count; seed++) {
+  for (const seed of [...known, ...Array.from({ length: count }, (_, i) => from + i)]) {
     const { faults } = await play(storyOf(seed), first)
     const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run ${file}`
     if (faults.length > 0) assert.fail(`${replay}\n${await describeFault(storyOf(seed), first)}`)

@@ -272,7 +272,11 @@ class World {
     return Effect.gen({ self: this }, function* () {
       const { state } = yield* this.look()
       if (state === "failed") this.model.resumes()
-      if (state !== "ended") yield* this.call(WeftWorkflow.resume(Order, this.id))
+      const bug = sitesIn(this.code.body).find(({ node }) => is(node, "bug"))
+      const steps = (bug ? parentsOf(bug, "step") : []).map(({ name }) => name!)
+      // The resume may ask which step to repeat.
+      const named = () => WeftWorkflow.resume(Order, this.id, { steps: steps.slice(0, 1) })
+      if (state !== "ended") yield* this.call(Effect.catch(WeftWorkflow.resume(Order, this.id), named))
     })
   }
 
@@ -302,12 +306,17 @@ class World {
       const redeploy = (next: Code, fits: boolean) => Effect.andThen(this.endWorker("stop"), this.attempt(next, fits))
       // An execution that compensates starts no added work, and so can't come to the compensations behind it.
       const isLate = this.model.hasEnded && code.fails && nodesIn(marked.body).some((node) => is(node, "added"))
+      // If a branch ends earlier, its rival may no longer come to the work that it has done.
+      const site = sitesIn(code.body).find(
+        ({ node }) => "node" in edit && edit.kind !== "rename" && node.id === edit.node
+      )
+      const markerFits = !isLate && !site?.path.some(({ parent }) => parent && isRace(parent))
       const isUnchanged = edit.kind === "none"
-      let seen = yield* this.attempt(isMarked ? marked : plain, (isMarked && !isLate) || isUnchanged, later)
+      let seen = yield* this.attempt(isMarked ? marked : plain, (isMarked && markerFits) || isUnchanged, later)
       if (seen.state === "ended" || this.model.faults.length > 0) return seen
       const back = edit.kind === "bug" ? "fix" : cure
       if (back === "fix" || back === "rollback" || back === "marker") {
-        const fits = back === "fix" || (seen.hasDoneNothing && !(isLate && back === "marker"))
+        const fits = back === "fix" || (seen.hasDoneNothing && (markerFits || back !== "marker"))
         if (fits) this.tags.add(back)
         seen = yield* redeploy(back === "marker" ? marked : code, fits)
       }
