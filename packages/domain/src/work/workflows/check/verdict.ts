@@ -37,10 +37,12 @@ const unknown = (cause: string, cure = "Look at your changes to that code yourse
   cure
 })
 
-const ofStall = (run: WorkflowRun, stall: Stall, wait?: Wait): Judgement => {
-  // The cause names only the first old work, so executions that are further on belong to the same group.
-  return { verdict: "stalls", cause: causeOf(stall), cure: cureOf(run, stall, wait, "--all") }
-}
+/** The cause names only the first old work, so executions that are further on belong to the same group. */
+const ofStall = (run: WorkflowRun, stall: Stall, wait?: Wait): Judgement => ({
+  verdict: "stalls",
+  cause: causeOf(stall),
+  cure: cureOf(run, stall, wait, "--all")
+})
 
 /** Judges a run that has stopped where a worker would start work or wait. */
 const ofPause = (run: WorkflowRun): Judgement => {

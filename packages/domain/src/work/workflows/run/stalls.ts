@@ -1,5 +1,4 @@
 /** The errors of a run whose code does not fit its journal, or has a bug. Its job is retried, so a deploy can fix it. */
-import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { shellWord } from "../../../core/shellWord.ts"
 import * as Tx from "../../../stm/Tx.ts"
@@ -93,8 +92,5 @@ export const stallAt = (run: WorkflowRun, passed: ReadonlyArray<string>, wait?: 
   const record = Effect.all([storage.fence, storage.record("awaited", ofStall, { at, value: { stall } })], together)
   const text = `${run.label} has stalled, because ${causeOf(stall)}. Nothing was repeated. ${cureOf(run, stall, wait)}`
   run.stalled = { stall, wait }
-  return Effect.andThen(
-    isDry ? Effect.void : Tx.transact(record),
-    Effect.failCause(Cause.fail(new UnreadableWork(text)))
-  )
+  return Effect.andThen(isDry ? Effect.void : Tx.transact(record), Effect.fail<unknown>(new UnreadableWork(text)))
 }
