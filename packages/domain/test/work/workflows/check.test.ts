@@ -62,6 +62,12 @@ const cases: Record<string, (tools: Tools) => Case> = {
   "a removal": ({ does }) => [inOrder(does("a"), go), go, "mayStall", /passed over the step "a"/],
   "a removal before a wait for data": ({ does }) => [inOrder(does("a"), inStock), inStock, "mayStall", /"a"/],
   "a bug": ({ does }) => [go, inOrder(Effect.die(new TypeError("a bug")), does("a")), "throws", /TypeError: a bug/],
+  "a bug before a cleanup step": ({ does }) => [
+    inOrder(does("a"), go),
+    Effect.onError(Effect.die(new TypeError("a bug")), () => does("alert")),
+    "throws",
+    /TypeError: a bug/
+  ],
   "a write outside a step": () => [go, stock.add(1), "throws", /outside a step/],
   "a name that is used twice": ({ does }) => [inOrder(does("a"), go), inOrder(does("a"), does("a")), "throws", /twice/],
   "a step that waits inside": ({ does }) => [

@@ -35,6 +35,22 @@ for (const [what, code] of Object.entries(ownDefects))
     assert.deepStrictEqual(log, ["charge", "ship"])
   })
 
+law("a bug before finished work is reported, and not the cleanup step that it leads to", function* ({ does, log }) {
+  const codeOf = (first: WorkflowCode) => Effect.onError(inOrder(first, does("charge"), go), () => does("alert"))
+  const app = yield* deployed(codeOf(Effect.void), byDefault)
+  yield* inOrder(app.deploy(codeOf(bug)), app.send("go"))
+  assert.match(yield* app.failure, /its code has a defect.*a bug/)
+  yield* inOrder(app.deploy(codeOf(Effect.void)), app.result)
+  assert.deepStrictEqual(log, ["charge"])
+})
+
+law("a renamed cleanup after a caught defect is reported as a rename", function* ({ does }) {
+  const codeOf = (name: string) => inOrder(Effect.exit(Effect.onError(bug, () => does(name))), go)
+  const app = yield* deployed(codeOf("alert"), byDefault)
+  yield* inOrder(app.deploy(codeOf("warn")), app.resume)
+  assert.include(yield* app.failure, "--renamed alert --to warn")
+})
+
 law("the failure of a stalled execution has the stack of its defect", function* () {
   const app = yield* deployed(bug, byDefault)
   const [failure] = yield* executions.queue("Law").failures(app.id)

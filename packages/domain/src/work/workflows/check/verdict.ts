@@ -72,6 +72,11 @@ const ofPause = (run: WorkflowRun): Judgement => {
   return { verdict: "mayStall", cause, cure: cureOf(run, { passed: [passed] }, undefined, "--all") }
 }
 
+const ofDefect = (defect: unknown): Judgement => {
+  const cause = Cause.die(defect)
+  return { verdict: "throws", cause: messageOf(cause), cure: "Fix that defect", stack: describeCause(cause) }
+}
+
 /** Judges the exit of the function, or its absence. The run must still be open. */
 const ofFunction = (run: WorkflowRun, exit: AnyExit | undefined): Judgement => {
   if (exit === undefined) return ofPause(run)
@@ -79,13 +84,13 @@ const ofFunction = (run: WorkflowRun, exit: AnyExit | undefined): Judgement => {
   const own = defects.filter((defect) => !isInterruptedChild(defect))
   // Beside the defect of a step, Effect may turn a typed error into another defect.
   if (own.length === 0 || own.some((defect) => run.failures.isOfOutcome(defect))) return continues
-  const cause = Cause.die(own.at(-1))
-  return { verdict: "throws", cause: messageOf(cause), cure: "Fix that defect", stack: describeCause(cause) }
+  return ofDefect(own.at(-1))
 }
 
 /** Judges the error with which a run's job would fail. These errors end with their advice. */
 const ofError = (run: WorkflowRun, cause: Cause.Cause<unknown>): Judgement => {
   const error = Cause.squash(cause)
+  if (run.stalled?.defects.length) return ofDefect(run.stalled.defects.at(-1))
   if (run.stalled !== undefined) return ofStall(run, run.stalled.stall, run.stalled.wait)
   if (error === endOfDryRun) return unknown("it changes another execution outside a step, which the check does not do")
   const text = messageOf(cause)

@@ -39,7 +39,7 @@ interface Run extends RunState {
   readonly uses: ReadonlyMap<string, number>
 }
 
-const isInCleanup = ({ fiber, parent, step }: Coroutine, counts?: (exit: AnyExit) => boolean): boolean => {
+export const isInCleanup = ({ fiber, parent, step }: Coroutine, counts?: (exit: AnyExit) => boolean): boolean => {
   const outer = parent ?? step?.coroutine
   return isCleaningUp(fiber, counts) || (outer !== undefined && isInCleanup(outer, counts))
 }

@@ -126,8 +126,10 @@ export class WorkflowRun implements RunState {
   hasLeftEarly = false
   /** Whether the run only replays, and starts and stores nothing (`runDry` of `phases.ts`). */
   isDry = false
-  /** Set once the run has stalled, because it has passed over work. `wait` is the new work. */
-  stalled: { readonly stall: Stall; readonly wait: Wait | undefined } | undefined
+  /** Set once the run has stalled, because it has passed over work. `wait` is the new work, `defects` led there. */
+  stalled:
+    | { readonly stall: Stall; readonly wait: Wait | undefined; readonly defects: ReadonlyArray<unknown> }
+    | undefined
   readonly history: History
   readonly patches: Patches
   readonly storage: RunStorage = new RunStorage(this)

@@ -1,14 +1,18 @@
 /** The errors of a run whose code does not fit its journal, or has a bug. Its job is retried, so a deploy can fix it. */
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import { shellWord } from "../../../core/shellWord.ts"
+import type { AnyExit } from "../../../stm/interop/compensations.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
-import { begunWork, labelOfWork } from "../stored/begunWork.ts"
+import { begunWork, inCleanup, labelOfWork } from "../stored/begunWork.ts"
 import { ofStall, type Stall } from "../stored/entries.ts"
 import { codeDefect, together } from "../stored/Executions.ts"
 import { isSameKind, markerNameOf } from "../stored/release.ts"
 import { commandOf } from "../stored/resume.ts"
 import { describe, listOf } from "../stored/timeline.ts"
+import { defectsOf } from "./defects.ts"
+import { isInCleanup } from "./UnclaimedWork.ts"
 import type { Wait } from "./Wait.ts"
 import type { WorkflowRun } from "./WorkflowRun.ts"
 
@@ -82,6 +86,19 @@ export const cureOf = (
 }
 
 /**
+ * Returns the defect whose cleanup a wait is part of, as in `onError`. That defect has cut the replay short, so the work
+ * behind it was not removed. If earlier cleanup work is unclaimed, the cleanup itself has changed.
+ */
+const defectBehind = ({ failures, unclaimed }: WorkflowRun, { coroutine }: Wait): ReadonlyArray<unknown> => {
+  let own: ReadonlyArray<unknown> = []
+  const hasOwnDefect = (exit: AnyExit) => {
+    own = Exit.isFailure(exit) ? defectsOf(exit.cause).filter((it) => !failures.isOfOutcome(it)) : []
+    return own.length > 0
+  }
+  return isInCleanup(coroutine, hasOwnDefect) && !unclaimed.all.some(({ phase }) => phase === inCleanup) ? own : []
+}
+
+/**
  * Stores a stall for a later release, and fails, which leaves the job to workers with other code. It stores no other
  * change, which may be the work of a broken deploy.
  */
@@ -91,6 +108,8 @@ export const stallAt = (run: WorkflowRun, passed: ReadonlyArray<string>, wait?: 
   const stall = { passed: passed.slice(0, maxPassed), ...held }
   const record = Effect.all([storage.fence, storage.record("awaited", ofStall, { at, value: { stall } })], together)
   const text = `${run.label} has stalled, because ${causeOf(stall)}. Nothing was repeated. ${cureOf(run, stall, wait)}`
-  run.stalled = { stall, wait }
-  return Effect.andThen(isDry ? Effect.void : Tx.transact(record), Effect.fail<unknown>(new UnreadableWork(text)))
+  const defects = wait === undefined ? [] : defectBehind(run, wait)
+  const error = defects.length > 0 ? hasThrown(run, defects.at(-1)) : new UnreadableWork(text)
+  run.stalled = { stall, wait, defects }
+  return Effect.andThen(isDry ? Effect.void : Tx.transact(record), Effect.fail<unknown>(error))
 }
