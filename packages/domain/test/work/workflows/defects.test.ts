@@ -1,9 +1,9 @@
 /** Tests that a defect ends no execution, and undoes nothing, unless its workflow has `CaptureDefects: true`. */
 import { assert } from "@effect/vitest"
-import { Cause, Effect, Exit, Fiber, Option } from "effect"
+import { Cause, Effect, Exit, Fiber, Option, Schema } from "effect"
 import { DurableDeferred, Workflow } from "effect/workflow"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
-import { executions, race, scenario, signal, step } from "../../support/workflows/support.ts"
+import { executions, race, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
 import { deployed, executeChild, failingStep, inOrder, inParallel, law, makeOutage, wait3s } from "./laws.ts"
 import type { WorkflowCode } from "./laws.ts"
 
@@ -96,6 +96,33 @@ law("a signal with a defect leaves the execution failed", function* ({ does, log
   assert.deepStrictEqual([yield* app.state, log], ["failed", ["book"]])
 })
 
+law("a resume repeats a step whose defect has cancelled its wait for a signal", function* ({ does, log }) {
+  const { call, end } = makeOutage(bug)
+  const both = step("both", inParallel(go, inOrder(Effect.sleep(500), call)))
+  const app = yield* deployed(inOrder(both, does("ship")), byDefault)
+  assert.strictEqual(yield* app.state, "failed")
+  yield* inOrder(end, app.send("go"), app.resume, wait3s)
+  assert.deepStrictEqual([yield* app.state, log], ["ended", ["ship"]])
+})
+
+const Quote = DurableDeferred.make("quote", { success: Schema.Any, error: Schema.Any })
+const forkInto = (code: WorkflowCode) => Effect.forkChild(DurableDeferred.into(Effect.as(code, 1), Quote))
+const senders: Record<string, (call: WorkflowCode) => WorkflowCode> = {
+  "its own code": forkInto,
+  "its own code, after a handled failure": (call) =>
+    inOrder(Effect.ignore(failingStep), step("instead", Effect.void), forkInto(call)),
+  "a step": (call) => forkInto(step("ask", call))
+}
+
+for (const [what, send] of Object.entries(senders))
+  law(`a resume gets past the defect that "into" has stored for ${what}`, function* ({ does, log }) {
+    const { call, end } = makeOutage(bug)
+    const app = yield* deployed(inOrder(send(call), DurableDeferred.await(Quote), does("ship")), byDefault)
+    assert.strictEqual(yield* app.state, "failed")
+    yield* inOrder(end, app.resume, wait3s)
+    assert.deepStrictEqual([yield* app.state, log], ["ended", ["ship"]])
+  })
+
 for (const where of ["its function", "a step"])
   law(`the interrupt of a child that ${where} awaits still ends the parent`, function* ({ does, log, undone }) {
     const child = yield* scenario(() => go, { workflow: "Child" })
@@ -137,6 +164,16 @@ const besideChild: Record<string, (child: WorkflowCode, branch: WorkflowCode, to
   "with a compensation": (child, branch, { undone }) => inParallel(undone(child, "undo child"), branch),
   "beside a running step": (child, branch, { slow }) => inParallel(child, branch, inOrder(go, slow("slow"))),
   "before a cleanup step": (child, branch, { does }) => Effect.onError(inParallel(child, branch), () => does("alert")),
+  "before a cleanup that suspends": (child, branch) =>
+    Effect.onError(inParallel(child, branch), () => sleep("backoff", 5_000)),
+  "beside a cleanup that suspends": (child, branch) =>
+    inParallel(
+      child,
+      branch,
+      Effect.onInterrupt(sleep("long", 600_000), () => sleep("backoff", 5_000))
+    ),
+  "beside a step that sleeps": (child, branch, { undone }) =>
+    inParallel(child, branch, inOrder(go, undone(step("nap", sleep("inside", 70_000)), "wake"))),
   "in a fork": (child, branch, { does }) =>
     Effect.onError(
       Effect.flatMap(Effect.forkChild(child), (it) => inOrder(branch, Fiber.join(it))),
@@ -154,7 +191,7 @@ for (const [where, codeOf] of Object.entries(besideChild))
   law(`a defect does not stop a child ${where}`, function* (tools) {
     const [child, { call, end }] = [yield* startChild(tools), makeOutage(bug)]
     const app = yield* deployed(codeOf(executeChild(child), inOrder(signal("next"), call), tools), byDefault)
-    yield* inOrder(app.send("go"), wait3s, app.send("next"), Effect.sleep("20 seconds"))
+    yield* inOrder(app.send("go"), wait3s, app.send("next"), Effect.sleep("80 seconds"))
     assert.include(yield* app.failure, "has a defect")
     yield* inOrder(end, child.send("paid"), app.result)
     assert.deepStrictEqual(

@@ -16,6 +16,7 @@ import type * as DurableClock from "effect/workflow/DurableClock"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { type AnyExit, countFinalizers } from "../../../stm/interop/compensations.ts"
 import { isInTransaction } from "../../../stm/run/runTransaction.ts"
+import { defectsOf } from "../run/defects.ts"
 import { idOf } from "../run/History.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { labelOf, type Outcome, prefixes } from "../stored/entries.ts"
@@ -115,9 +116,10 @@ export const signalItself = Effect.fnUntraced(function* (
   const repair = race && run.failures.take(cause, race.path)
   if (cause !== undefined) {
     // A failed signal that is not a race only forwards the coroutine's latest failure. A resume that deletes that
-    // failure must delete the signal, too.
-    if (race === undefined) run.failures.before(coroutine).at(-1)?.labels.push(label)
-    else run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)
+    // failure must delete the signal, too. A defect of the coroutine's own code forwards nothing.
+    if (race !== undefined) run.failures.add(label, coroutine.parent ?? coroutine, cause, repair)
+    else if (defectsOf(cause).every((defect) => run.failures.isOfOutcome(defect)))
+      run.failures.before(coroutine).at(-1)?.labels.push(label)
   }
   // A replay normally skips a race that has a stored winner. With `mustReplay` it runs the race again, to register the
   // compensations inside. The flag is also set if compensations are missing now: a broken deploy may have skipped one

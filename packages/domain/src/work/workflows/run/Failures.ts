@@ -91,6 +91,11 @@ export class Failures {
     this.all.set(name, { coroutine, labels, errors: errorsOf(cause), isFollowed: false, needsOperator })
   }
 
+  /** Whether this entry is deleted together with a failure. */
+  resets(label: string): boolean {
+    return this.all.values().some(({ labels }) => labels.includes(label))
+  }
+
   succeeded(label: string): void {
     if (this.all.size > 0) this.all.delete(choiceOf(label))
   }

@@ -103,7 +103,7 @@ export class OwnedWork {
     if (reason === "failed") this.releasedByFailure.add(name)
   }
 
-  /** Releases the spared work. Called when the execution suspends or ends, which shows that the defect was caught. */
+  /** Releases the spared work. Called once it is clear that the defect was caught. */
   releaseSpared(): void {
     for (const name of this.spared) this.release(name)
     this.spared.clear()

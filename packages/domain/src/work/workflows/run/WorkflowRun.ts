@@ -463,6 +463,9 @@ export class WorkflowRun implements RunState {
     // A resume repeats only the execution's own work. It keeps a failed signal from outside, which nobody would send
     // again.
     else if (isWork(label)) this.failures.add(label, coroutine, exit.cause, entry.repair)
+    // The function has sent this defect itself, and fixed code will send something else.
+    else if (entry.mustReplay === true && Exit.hasDies(exit) && !this.failures.resets(label))
+      this.failures.add(label, coroutine, exit.cause)
     return exit
   }
 

@@ -23,6 +23,7 @@ import { interruptPath, replayNextEvent } from "./decisions/replay.ts"
 import { isPinned, mayBeBehind } from "./decisions/waitOrSuspend.ts"
 import { awaitedLabels, unfinishedSteps } from "./decisions/waitStatus.ts"
 import { lacksCompensations, stallAt } from "./stalls.ts"
+import { isInCleanup } from "./UnclaimedWork.ts"
 import { hasFault, isCancelled, isPlainStep, type Wait } from "./Wait.ts"
 import { asEngine, type WorkflowRun } from "./WorkflowRun.ts"
 
@@ -155,13 +156,18 @@ const wait = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
   return run.nextChange(fiber, Math.min(untilMillis, isLongWait ? Infinity : watchFromMillis) - nowMillis)
 }
 
+/** An execution that goes on to wait has caught its defect, unless a cleanup or a cancelled wait holds that up. */
+const releaseSparedIfCaught = ({ owned, waits }: WorkflowRun): void => {
+  if (!waits.values().some((it) => isCancelled(it) || isInCleanup(it.coroutine))) owned.releaseSpared()
+}
+
 /**
  * Like `wait`, but another execution may use the run's slot in the worker meanwhile. This replaces a suspension, so it
  * first stores what a suspension would, and shows in the job's progress what the run waits for.
  */
 const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
   const { journal, nowMillis, storage } = run
-  run.owned.releaseSpared()
+  releaseSparedIfCaught(run)
   noteOverdueWork(run)
   noteAwaited(run)
   const announcement = storage.announceSleep({ untilMillis, waitsFor: awaitedLabels(run) })
@@ -232,7 +238,7 @@ const applyDecision = (run: WorkflowRun, fiber: AnyFiber, decision: Decision): A
     case "handOver":
       // Stop the released children and items first. Only that commit tells whether they end immediately, or the
       // execution must wait for their outcomes.
-      if (decision._tag === "suspend") run.owned.releaseSpared()
+      if (decision._tag === "suspend") releaseSparedIfCaught(run)
       if (run.owned.namesIn("released").length > 0) return run.storage.save()
       run.hasLeftEarly = decision._tag === "handOver"
       return checkJournalLimits(run, 0) ?? suspend(run)

@@ -88,7 +88,9 @@ export const isInFlight = (run: WorkflowRun, wait: Wait, before = Infinity): boo
   const { _tag } = wait.state
   if (_tag !== "running" && _tag !== "aborting") return _tag === "committing"
   if (wait.innerWaits === 0 || waitsInMemory(run, wait)) return true
+  // A wait that an earlier run has cancelled gets no outcome until that event is discarded, which needs an idle run.
   const hasOutcome = (inner: Wait) =>
+    (isCancelled(inner) || run.history.eventOf(inner.id)?.how !== "cancelled") &&
     (outcomeOf(run, inner)?.at ?? Infinity) < (inner.kind === "signal" ? before : Infinity)
   const isBusy = (inner: Wait) => isInFlight(run, inner, before) || canStart(run, inner) || hasOutcome(inner)
   return [...run.waits.values()].some((inner) => inner.coroutine.step === wait && isBusy(inner))
