@@ -41,8 +41,13 @@ const parents: Record<string, readonly [outlives: boolean, (receipt: Receipt) =>
   "gives up a wait for it": [true, (it) => inOrder(it.start, Effect.raceFirst(it.await, nap))],
   "has awaited it first": [true, (it) => Effect.flatMap(Effect.forkChild(it.await), () => inOrder(nap, it.start))],
   "starts it again after a lost race": [true, (it) => inOrder(Effect.raceFirst(it.await, nap), it.start)],
+  "starts it in a fork that still waits": [true, (it) => inOrder(Effect.forkChild(inOrder(it.start, it.await)), nap)],
   "only awaits it in a fork": [false, (it) => inOrder(Effect.forkChild(it.await), nap)],
   "starts it in the loser of a race": [false, ({ start }) => Effect.raceFirst(inOrder(start, signal("never")), nap)],
+  "starts it in the loser of a race in a finalizer": [
+    false,
+    ({ start }) => Workflow.addFinalizer(() => Effect.ignore(Effect.raceFirst(inOrder(start, signal("never")), nap)))
+  ],
   fails: [false, ({ start }) => inParallel(start, inOrder(nap, failingStep))],
   'has set onParentSuccess: "stop"': [false, (it) => inOrder(it.startUntilSuccess, nap)]
 }

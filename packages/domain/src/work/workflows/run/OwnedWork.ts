@@ -29,6 +29,8 @@ export class OwnedWork {
    * message.
    */
   readonly refusals: Array<{ readonly child: Ref; readonly difference: string; readonly text: string }> = []
+  /** Whether the function or a finalizer has just succeeded. That interrupts its forks, but they have lost no race. */
+  hasReturned = false
 
   constructor(run: RunState) {
     this.run = run
@@ -81,8 +83,9 @@ export class OwnedWork {
 
   /** Called with the children that an interrupted fiber had started. Releases those that nothing else needs. */
   orphan(names: ReadonlyArray<string>): void {
-    const { coroutines, history, state } = this.run
+    const { coroutines, history, journal, state } = this.run
     for (const name of names) {
+      if (this.hasReturned && journal.get("owned", name)?.value.outlives) continue
       this.holders.set(name, this.holders.get(name)! - 1)
       // Nothing is released while the history is still being replayed, because a later part of it may have started the
       // child anew.

@@ -615,7 +615,12 @@ export class WorkflowRun implements RunState {
   fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>): Coroutine {
     // When this fiber ends, Effect interrupts its forks before it notifies the supervisor of the end. So the reason for
     // these interruptions is set here, in time.
-    const noteEnd = (exit: AnyExit) => Effect.sync(() => void (this.coroutines.reason = this.reasonAfter(exit)))
+    const noteEnd = (exit: AnyExit) =>
+      Effect.sync(() => {
+        this.coroutines.reason = this.reasonAfter(exit)
+        this.owned.hasReturned = Exit.isSuccess(exit)
+      })
+    this.owned.hasReturned = false
     return this.coroutines.fork<R>(Effect.scoped(Effect.onExit(self, noteEnd)), context)
   }
 
