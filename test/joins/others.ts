@@ -13,7 +13,8 @@ export const others: Record<string, string> = {
     DJobs.toSql DMap.storedIndexes StoreStatics.outcome View.current`,
   "It needs a workflow engine. See manage.test.ts, patches.test.ts and renames.test.ts of the workflows.": `
     WeftWorkflow.added WeftWorkflow.get WeftWorkflow.interruptAll WeftWorkflow.list WeftWorkflow.patched
-    WeftWorkflow.remove WeftWorkflow.removed WeftWorkflow.resume WeftWorkflow.awaitResult`,
+    WeftWorkflow.remove WeftWorkflow.removed WeftWorkflow.resume WeftWorkflow.awaitResult WeftWorkflow.check
+    WeftWorkflow.release`,
   "The user implements it, or only Weft calls it.": `
     Owner.awaitChanges
     Connections.ask Connections.discover Endpoint.answer ExternalTransactions.awaitOpen ExternalTransactions.isInUse
@@ -57,7 +58,7 @@ export const others: Record<string, string> = {
     StoreServer.layerRoute StoreServer.layerWith StoreTupleSpace.make Tcp.layerClient Tcp.layerServer
     TcpTransport.make TupleSpace.any TupleSpace.is TupleSpace.where WeftCluster.layer WeftKeyValueStore.layer
     WeftPersistedQueue.layerStore WeftPersistence.layerBacking WeftRateLimiter.layerStore WeftWorkflow.Transact
-    WeftWorkflow.layer WeftWorkflow.withOptions WeftWorkflow.withScheduling
+    WeftWorkflow.layer WeftWorkflow.Nondeterministic WeftWorkflow.withOptions WeftWorkflow.withScheduling
     Worker.failures Worker.make Worker.toTuple WorkerRuntimes.processes
     WorkerRuntimes.threads raft.decodeMessage raft.encodeMessage`
 }

@@ -186,3 +186,8 @@ law("the check names a payload that the code can't read", function* () {
 law("the check refuses a Layer without workflows", function* () {
   assert.include((yield* Effect.flip(WeftWorkflow.check(Layer.empty))).message, "has no workflow")
 })
+
+law("the check is refused inside a transaction", function* () {
+  const { workflow } = yield* deployed(go)
+  assert.include(String(yield* Effect.exit(Tx.transact(check(workflow, go)))), "WeftWorkflow.check can't run inside")
+})

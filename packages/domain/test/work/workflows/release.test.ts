@@ -5,6 +5,7 @@ import { PersistedQueue } from "effect/persistence"
 import { Activity, DurableQueue } from "effect/workflow"
 import * as WeftPersistedQueue from "../../../src/effect/WeftPersistedQueue.ts"
 import { SeenAt } from "../../../src/stm/context/SeenAt.ts"
+import * as Tx from "../../../src/stm/Tx.ts"
 import * as inspect from "../../../src/work/workflows/inspect.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import { executions, scenario, signal, sleep, step } from "../../support/workflows/support.ts"
@@ -191,4 +192,13 @@ law("an execution that has not stalled, or no longer is, can't be released", fun
   assert.include(yield* refusal, "has not stalled")
   yield* inOrder(app.deploy(failingStep), app.resume, wait3s, app.deploy(inOrder(does("charge"), go)), wait3s, wait3s)
   assert.include(yield* refusal, "has not stalled")
+})
+
+law("a release joins a transaction", function* ({ does, log }) {
+  const app = yield* deployed(inOrder(does("charge"), go))
+  yield* inOrder(app.deploy(inOrder(go, does("ship"))), app.send("go"), wait3s)
+  const released = release(app, { gone: ["charge"] })
+  yield* inOrder(Effect.flip(Tx.transact(Effect.andThen(released, Effect.fail("no")))), wait3s)
+  assert.deepStrictEqual(log, ["charge"])
+  yield* inOrder(Tx.transact(released), app.result)
 })
