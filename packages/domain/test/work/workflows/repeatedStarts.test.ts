@@ -38,6 +38,7 @@ const Now = Schema.Finite.pipe(byDefault(() => Date.now()) as never)
 const OneIfMade = Schema.optionalKey(Schema.Int).pipe(byDefault(() => 1) as never)
 const OneIfRead = Schema.Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(1)))
 const [Tags, Secret] = [Schema.Record(Schema.String, Schema.Int), Schema.Redacted(Schema.String)]
+const [Numbers, Prices] = [Schema.ReadonlySet(Schema.Int), Schema.ReadonlyMap(Schema.String, Schema.Int)]
 const Lines = Schema.Array(Schema.Struct({ at: Now, n: Schema.Int }))
 
 type Start = readonly [schema: Schema.Top | undefined, value?: unknown]
@@ -49,6 +50,26 @@ const pairs: Record<string, readonly [isRefused: boolean, first: Start, second: 
     [Schema.optionalKey(Schema.Int), 1]
   ],
   "keys in another order": [false, [Tags, { a: 1, b: 2 }], [Tags, { b: 2, a: 1 }]],
+  "a set in another order": [false, [Numbers, new Set([1, 2])], [Numbers, new Set([2, 1])]],
+  "another set": [true, [Numbers, new Set([1, 2])], [Numbers, new Set([2, 3])]],
+  "a map in another order": [
+    false,
+    [
+      Prices,
+      new Map([
+        ["a", 1],
+        ["b", 2]
+      ])
+    ],
+    [
+      Prices,
+      new Map([
+        ["b", 2],
+        ["a", 1]
+      ])
+    ]
+  ],
+  "another map": [true, [Prices, new Map([["a", 1]])], [Prices, new Map([["a", 2]])]],
   "other keys": [true, [Tags, { hunter2: 1 }], [Tags, { b: 1 }]],
   "a longer array": [true, [Lines, []], [Lines, [{ at: 1, n: 1 }]]],
   "the same encrypted value": [false, [Encrypted, 1], [Encrypted, 1]],

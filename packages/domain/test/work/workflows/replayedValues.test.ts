@@ -2,6 +2,7 @@
 import { assert, describe } from "@effect/vitest"
 import { Clock, DateTime, Deferred, Effect, Fiber, Layer, Logger, Random, Schedule } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
+import { unavailable } from "../../../src/backend/errors.ts"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as WeftWorkflow from "../../../src/work/workflows/WeftWorkflow.ts"
 import {
@@ -46,6 +47,23 @@ const makeWitness = Effect.map(Clock.currentTimeMillis, (startMillis) => {
       assert.deepStrictEqual([draws.length, new Set(draws).size], [names.length, names.length])
     }
   }
+})
+
+law("a sleep until a date ends at that date, although the execution has waited for a worker", function* () {
+  const date = (yield* Clock.currentTimeMillis) + 60 * minute
+  const until = Effect.flatMap(Clock.currentTimeMillis, (now) => sleep("until", date - now))
+  const app = yield* scenario(() => Effect.andThen(until, step("wakes", Clock.currentTimeMillis)))
+  yield* inOrder(app.start, passes(40), app.work)
+  assert.closeTo((yield* app.result) as number, date, 1_000)
+})
+
+law("a step that is repeated after an outage gets the same time", function* ({ log, note }) {
+  const { call, end } = makeOutage(Effect.die(unavailable("down")))
+  const app = yield* scenario(() =>
+    Effect.flatMap(Clock.currentTimeMillis, (now) => step("a", inOrder(note(`${now}`), call)))
+  )
+  yield* inOrder(app.work, app.start, wait3s, end, app.result)
+  assert.deepStrictEqual([log.length > 1, new Set(log).size], [true, 1])
 })
 
 type Look = (name: string) => WorkflowCode
@@ -165,10 +183,12 @@ describe("each replay gets the same time and numbers", () => {
   })
 
   law("where the journal has no times", function* () {
-    const { check, look } = yield* makeWitness
+    const { check, look, seen } = yield* makeWitness
     const [program, minutes] = programs["in parallel branches"]!
-    const app = yield* scenario(() => inOrder(program(look), signal("end")))
+    const app = yield* scenario(() => inOrder(program(look), signal("end"), replays))
     yield* Effect.all([app.work, app.start, passes(5), app.send("go"), passes(5), forgetTimes(["Law", app.id])])
+    // A run of 2f76a096e has read the real time, which no replay can know.
+    seen.clear()
     yield* Effect.all([app.send("end"), app.result])
     check(minutes)
   })

@@ -5,15 +5,16 @@
  * after its fork. So no parallel branch, skipped race or edit elsewhere changes what a stretch gets.
  *
  * - A random number is a hash of the execution's seed, the stretch, and the number of draws in that stretch.
- * - The time is that of the latest outcome in any coroutine, because coroutines may wait for each other in memory. With
- *   promises, a replay may have got further in another coroutine, so the journal keeps each time that was read. No
- *   commit is made for that. A time that is missing, as after a run of 2f76a096e, follows from the outcomes again.
+ * - The time is the store's when a run first comes to that place, and the journal keeps it. An older time would make a
+ *   sleep until a date too long. If the execution is past a place that has no time, as after a deploy or a run of
+ *   2f76a096e, it gets that of the latest outcome before.
  */
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import { InWorkflow } from "../../../stm/context/inWorkflow.ts"
 import { isTimer, prefixes, splitLabel } from "../stored/entries.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { RunState } from "./RunState.ts"
+import type { UnclaimedWork } from "./UnclaimedWork.ts"
 
 interface Stretch {
   readonly name: string
@@ -46,7 +47,9 @@ const newStretch = (name: string, after: string | undefined, notBefore: number):
 const hashOf = (text: string): number => (murmur3(`a${text}`) >>> 11) * 2 ** 32 + (murmur3(`b${text}`) >>> 0)
 
 export class ReplayedValues {
-  private readonly run: Pick<RunState, "journal" | "ref" | "state">
+  private readonly run: Pick<RunState, "journal" | "nowMillis" | "ref" | "state"> & {
+    readonly unclaimed: UnclaimedWork
+  }
   private readonly branches = new WeakMap<Coroutine, { readonly name: string; stretch: Stretch }>()
   private readonly counts = new Map<string, number>()
   /** Fibers that callbacks start have no known origin, so they share one stretch. */
@@ -113,15 +116,16 @@ export class ReplayedValues {
 
   /** Returns the time in milliseconds. */
   read(coroutine: Coroutine): number {
-    const [{ journal }, stretch] = [this.run, this.stretchOf(coroutine)]
+    const [{ journal, nowMillis, unclaimed }, stretch] = [this.run, this.stretchOf(coroutine)]
     const [name, read] = [`time ${hashOf(`${stretch.forks} ${stretch.name}`).toString(36)}`, stretch.reads++]
     // The cast is right, because only this method writes entries with such a name.
     const stored = (journal.get("sent", name)?.value ?? []) as Readings
     const known = read <= (stored.at(-1)?.[0] ?? -1) ? stored.findLast(([first]) => first <= read) : undefined
     if (known !== undefined && known[1] >= Math.floor(stretch.notBefore)) return known[1]
-    const at = Math.floor(Math.max(this.latestMillis, ...this.phaseTimes()))
+    const isPast = unclaimed.passedOver(coroutine).length > 0
+    const at = Math.floor(Math.max(this.latestMillis, ...this.phaseTimes(), isPast ? 0 : nowMillis))
     const earlier = stored.filter(([first, millis], i) => first < read && millis !== stored[i - 1]?.[1])
-    journal.put("sent", name, { at, value: [...earlier, [read, at]] }, "later")
+    journal.put("sent", name, { at, value: [...earlier, [read, at]] }, "beforeWork")
     return at
   }
 

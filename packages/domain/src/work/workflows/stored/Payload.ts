@@ -1,5 +1,6 @@
 /** The payload with which an execution is started, and its comparison with the payload in that execution's journal. */
 import * as Effect from "effect/Effect"
+import * as Equal from "effect/Equal"
 import * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import { isSameValue, isStruct, looksSame } from "../../../backend/content.ts"
@@ -131,7 +132,13 @@ export const knownDifference = Effect.fnUntraced(
     // A field that differs from itself can't be compared, such as a salted hash.
     const again = yield* read(schema, yield* jsonCodec(schema).encode(value))
     const unknown = new Set(changedPaths(next, again).map((path) => JSON.stringify(path)))
-    const isKnown = (path: Path) => !unknown.has(JSON.stringify(path)) && !isByDefault(schema, old.decoded, value, path)
+    // A `Set` or a `Map` is stored in its order, but is the same in any other.
+    const isReordered = (path: Path) => {
+      const [a, b] = [partAt(old.decoded, path), partAt(next.decoded, path)]
+      return (a instanceof Set || a instanceof Map) && Equal.equals(a, b)
+    }
+    const isKnown = (path: Path) =>
+      !unknown.has(JSON.stringify(path)) && !isReordered(path) && !isByDefault(schema, old.decoded, value, path)
     const fields = Map.groupBy(changedPaths(old, next), ([name]) => name!)
     return inWords([...fields].flatMap(([name, paths]) => (paths.some(isKnown) ? [[name]] : [])))
   },
