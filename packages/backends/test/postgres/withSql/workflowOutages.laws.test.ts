@@ -69,7 +69,11 @@ const openOther = Effect.fnUntraced(function* (name: ClientName, url: string, po
 
 class NotShipped extends Data.TaggedError("NotShipped")<{ readonly cause: unknown }> {}
 
-const Order = Workflow.make("Order", { payload: { id: Schema.String }, idempotencyKey: ({ id }) => id })
+/** A defect compensates it, so a refund shows that a fault has become the outcome of its step. */
+const Order = Workflow.make("Order", { payload: { id: Schema.String }, idempotencyKey: ({ id }) => id }).annotate(
+  Workflow.CaptureDefects,
+  true
+)
 
 interface Try {
   readonly execute: Work

@@ -74,9 +74,11 @@ const sync = (payload: Payload, id: string): WorkflowCode => {
   return inOrder(Workflow.withCompensation(counted("first"), undo), work, counted("last"))
 }
 
-/** The child may lose the race, and then starts again. */
+/** The child may lose the race, and then starts again. An uncaught skip would leave the parent failed. */
 const parent = (payload: Payload) =>
-  inOrder(Effect.raceFirst(Sync.execute(payload), sleep("limit", 2_000)), Sync.execute(payload))
+  inOrder(Effect.raceFirst(Sync.execute(payload), sleep("limit", 2_000)), Sync.execute(payload)).pipe(
+    Effect.catchDefect((it) => ((it as Error).name === "WorkflowSkipped" ? Effect.fail("skipped") : Effect.die(it)))
+  )
 
 const engine = () => WeftWorkflow.layer({ grace: 0, keep: "40 seconds" })
 const noReply = storeError(new StoreError.CommitUnknown({ message: "The reply was lost", client: "", sequence: 0 }))
