@@ -6,8 +6,11 @@ import { it } from "vitest"
 import { judge } from "./judge.ts"
 import { current } from "./play.ts"
 
-/** 2635: a step restarts while a branch that has lost is in its cleanup, and ends that branch before its child. */
-const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [2635] : []
+/**
+ * - 2635: a step restarts while a branch that has lost is in its cleanup, and ends that branch before its child.
+ * - 3419: a renamed step loses its race in the replay.
+ */
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [2635, 3419] : []
 
 it("no deploy harms a random workflow, and the check tells beforehand", { timeout: 7_200_000 }, () =>
   judge(current, "edits.simulation", 60, knownSeeds)

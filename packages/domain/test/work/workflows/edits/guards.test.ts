@@ -43,6 +43,10 @@ const harmless: Deploys = {
     inOrder(early, does("a"), go),
     inParallel(race(inOrder(early, does("a"), go)), does("b"))
   ],
+  "adds a sleep before the old work, and a new step beside it": (does) => [
+    inOrder(does("a"), go),
+    inParallel(inOrder(added("nap"), sleep("nap", 500), does("a"), go), does("b"))
+  ],
   "stores a sleep that was in memory": (does) => [
     inOrder(DurableClock.sleep({ name: "nap", duration: 100, inMemoryThreshold: "1 minute" }), does("a"), go),
     inOrder(sleep("nap", 100), does("a"), go)

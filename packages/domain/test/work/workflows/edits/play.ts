@@ -11,6 +11,8 @@ import * as Sessions from "../../../../src/data/sessions/Sessions.ts"
 import type { Store } from "../../../../src/stm/store/Store.ts"
 import * as Tx from "../../../../src/stm/Tx.ts"
 import * as inspect from "../../../../src/work/workflows/inspect.ts"
+import { ofStall } from "../../../../src/work/workflows/stored/entries.ts"
+import { markerNameOf } from "../../../../src/work/workflows/stored/release.ts"
 import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
 import type { Sim } from "../../../../testing/Sim.ts"
 import * as FarStore from "../../../support/FarStore.ts"
@@ -288,7 +290,14 @@ class World {
       if (stall === undefined) return false
       const gone = stall.passed.map(({ name }) => name)
       const old = cure === "renamed" && edit.kind === "rename" && this.nodes.find(({ id }) => id === edit.node)
-      const renamed = old && gone.includes(old.name!) ? { from: old.name!, to: newNameOf(old) } : undefined
+      // Renamed work that loses its race in the replay is not the new work of the stall, and never runs. It is gone.
+      const held = (yield* this.call(found!.executions.entry(["Order", this.id], "awaited", ofStall)))!.value!.stall!
+      const hasLost = (node: Node) =>
+        sitesIn(this.story.code.body).some(
+          (it) => it.node === node && it.path.some(({ parent }) => parent && isRace(parent))
+        ) && ![held.next ?? [], held.beside ?? []].flat().some((label) => markerNameOf(label) === newNameOf(node))
+      const renamed =
+        old && gone.includes(old.name!) && !hasLost(old) ? { from: old.name!, to: newNameOf(old) } : undefined
       if (renamed === undefined) model.excuse(this.nodes.filter(({ name }) => gone.includes(name!)))
       model.note(`release ${JSON.stringify(renamed ?? gone)}`)
       this.tags.add(renamed ? "renamed" : "gone")

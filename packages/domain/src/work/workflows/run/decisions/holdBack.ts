@@ -16,9 +16,10 @@ const isHeldBack = (run: WorkflowRun, wait: Wait): boolean =>
 export const holdBack = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
   const wait = waits.find((each) => isHeldBack(run, each))
   if (wait === undefined) return undefined
-  // Other steps finish first. A stall would cut them off, and their code may claim the work.
-  if (startWork(run, waits) || [...run.waits.values()].some((it) => hasFault(it) || isWorking(run, it)))
-    return undefined
+  // Other steps finish first. A stall would cut them off, and their code may claim the work. So may the code behind a wait
+  // that is marked as added.
+  const goesOn = (it: Wait) => hasFault(it) || isWorking(run, it) || run.unclaimed.isMarked("added", it.label)
+  if (startWork(run, waits) || [...run.waits.values()].some(goesOn)) return undefined
   // A deadline of the function must not pass now. It would win its race only because the other side is held back.
   const known = waits.filter(({ coroutine, label }) => coroutine.step !== undefined || run.history.wasDelivered(label))
   const absent = run.coroutines.absent()
