@@ -588,7 +588,9 @@ export class WorkflowRun implements RunState {
     if (wait.kind === "step" || isTimer(wait.name)) this.uses.set(wait.label, 0)
     // If this run has started the step, it has called `giveUp` when the step ended. A refused step has never started.
     const isInDoubt = wait.mayHaveRun && wait.fiber === undefined && wait.state._tag === "idle"
-    if (isNew && (isInDoubt || isUnfinished(this.journal, wait.name))) this.giveUp(wait)
+    // An entry under its name would make a step that is held back look begun, and the next run could start it.
+    if (isNew && isInDoubt && this.unclaimed.holding(wait).length > 0) this.noteUnknownStep()
+    else if (isNew && (isInDoubt || isUnfinished(this.journal, wait.name))) this.giveUp(wait)
     if ((isNew || reason === "died") && wait.work?._tag === "outside") this.owned.release(wait.name, reason)
     const entry = this.journal.get(wait.kind, wait.name)
     for (const child of entry?.children ?? []) if (isNew) this.owned.release(child, reason)

@@ -9,8 +9,9 @@ import { current } from "./play.ts"
 /**
  * - 2635: a step restarts while a branch that has lost is in its cleanup, and ends that branch before its child.
  * - 3419: a renamed step loses its race in the replay.
+ * - 3861: it does so in one run, and the next run comes to it before that.
  */
-const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [2635, 3419] : []
+const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? [2635, 3419, 3861] : []
 
 it("no deploy harms a random workflow, and the check tells beforehand", { timeout: 7_200_000 }, () =>
   judge(current, "edits.simulation", 60, knownSeeds)
