@@ -315,11 +315,14 @@ class World {
       const redeploy = (next: Code, fits: boolean) => Effect.andThen(this.endWorker("stop"), this.attempt(next, fits))
       // An execution that compensates starts no added work, and so can't come to the compensations behind it.
       const isLate = this.model.hasEnded && code.fails && nodesIn(marked.body).some((node) => is(node, "added"))
-      // If a branch ends earlier, its rival may no longer come to the work that it has done.
-      const site = sitesIn(code.body).find(
-        ({ node }) => "node" in edit && edit.kind !== "rename" && node.id === edit.node
-      )
-      const markerFits = !isLate && !site?.path.some(({ parent }) => parent && isRace(parent))
+      // If a branch of a race ends earlier or later, one of them may no longer come to the work that it has done.
+      const isInRace = (of: Code, id: number) =>
+        sitesIn(of.body).some(({ node, path }) => node.id === id && path.some(({ parent }) => parent && isRace(parent)))
+      const changesRace =
+        edit.kind === "insert"
+          ? isInRace(plain, edit.added.id)
+          : "node" in edit && edit.kind !== "rename" && isInRace(code, edit.node)
+      const markerFits = !isLate && !changesRace
       const isUnchanged = edit.kind === "none"
       let seen = yield* this.attempt(isMarked ? marked : plain, (isMarked && markerFits) || isUnchanged, later)
       if (seen.state === "ended" || this.model.faults.length > 0) return seen
