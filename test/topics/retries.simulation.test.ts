@@ -97,13 +97,25 @@ describe.each(sides)("a worker %s", (side) => {
     const crashes = Array.makeBy(10, (i) => `-1#${i + 1}`)
     const killTen = Effect.suspend(() => {
       site.replica(side, killsIfNegative, { retry: Schedule.recurs(1) })
-      return Effect.sleep("15 seconds")
+      return Effect.sleep("80 seconds")
     }).pipe(Effect.replicateEffect(11))
     yield* Effect.andThen(site.publish(1, -1, 2), killTen)
     expect([site.seen, yield* site.run(dead)]).toEqual([["1#1", ...crashes, "2#1"], [[-1, 10, crashed]]])
     if (side !== "on a store") return
     yield* Effect.andThen(site.run(retryDead()), killTen)
     expect([site.seen.slice(12), yield* site.run(dead)]).toEqual([crashes, [[-1, 10, crashed]]])
+  })
+
+  test("keeps the backoff after a crash, although the workers that wait for it are killed", function* (site) {
+    const retry = Schedule.recurs(1)
+    yield* site.publish(-1)
+    for (let i = 0; site.seen.length < 10; i++) {
+      const { kill } = site.replica(side, killsIfNegative, { retry })
+      yield* Effect.delay(Effect.sync(kill), "20 seconds")
+      expect(i).toBeLessThan(30)
+    }
+    expect(site.seen).toEqual(Array.makeBy(10, (i) => `-1#${i + 1}`))
+    expect(site.sim.elapsedMillis).toBeGreaterThan(220_000)
   })
 
   test("spends no retry and none of the schedule's time on deaths that a message has not caused", function* (site) {

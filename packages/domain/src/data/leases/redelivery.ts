@@ -29,7 +29,7 @@ import type { Recovery } from "./Recovery.ts"
 export type DeliveryEnd = "cancelled" | "interrupted" | { readonly error: string } | Crash
 
 interface Crash {
-  /** How many items and tuples of the dead process are suspects (`crashes.ts`). */
+  /** How many suspects the dead process had (`crashes.ts`). */
   readonly suspects: number
   /** Differs for each delivery, and decides its random backoff. */
   readonly seed: string

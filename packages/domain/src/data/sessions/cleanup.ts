@@ -8,15 +8,16 @@
  */
 import * as Schema from "effect/Schema"
 import { moveBack, requeue } from "../collections/queue/QueueCells.ts"
-import { afterDeadWorker, isOfSubscription } from "../collections/topic/deadWorkers.ts"
+import { afterDeadWorker, hadSuspect, isOfSubscription } from "../collections/topic/deadWorkers.ts"
 import { type Key, prefixEnd } from "../../core/keys/Key.ts"
 import { encodePart } from "../../core/keys/KeyCodec.ts"
 import * as LockCells from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import type { Value } from "../../core/values/Value.ts"
 import { crashesOf } from "../../core/values/ValueMetadata.ts"
+import { crashesInARow } from "../../work/jobs/stored/outputs/checkpoints.ts"
 import { JobStates } from "../../work/jobs/stored/states/JobStates.ts"
-import type { TxView } from "../../stm/kernel/TxView.ts"
+import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import { isSuspect } from "../leases/crashes.ts"
 import type { Recovery } from "../leases/Recovery.ts"
 import type { DeliveryEnd } from "../leases/redelivery.ts"
@@ -100,9 +101,9 @@ const kinds: Kinds = {
       upgrades: Schema.optional(StoredKey)
     }),
     prefixes: ({ nodes, tree }) => LockCells.ticketPrefixesOf(tree, nodes),
-    run: (tx, action, key) => {
+    run: (tx, action, key, { suspects }) => {
       for (const ticket of LockCells.ticketKeys(action.tree, action.nodes, LockCells.stampOf(key))) tx.delete(ticket)
-      if (isOfSubscription(action) && !isPlanned(tx, key)) afterDeadWorker(tx, action, LockCells.stampOf(key))
+      if (isOfSubscription(action) && !isPlanned(tx, key)) afterDeadWorker(tx, action, key, suspects)
     }
   },
   // Deletes one ticket from a wait queue.
@@ -146,10 +147,10 @@ const kinds: Kinds = {
     // A job that dies also changes its parents, which may be in other queues. Those needn't be listed, because a parent
     // changes only if a cell in its own queue names the job (`flows.ts`).
     prefixes: ({ name }) => [encodePart(name)],
-    run: (tx, { name, worker }, key, { max, recovery }) =>
-      new JobStates(name).endAbandoned(tx, sidOf(key), max, { isPlanned: isPlanned(tx, key), worker, recovery }) === max
-        ? "more"
-        : undefined
+    run: (tx, { name, worker }, key, { max, recovery, suspects }) => {
+      const outcome = { isPlanned: isPlanned(tx, key), worker, recovery, suspects }
+      return new JobStates(name).endAbandoned(tx, sidOf(key), max, outcome) === max ? "more" : undefined
+    }
   },
   reservedJobs: {
     schema: Schema.Struct({ kind: Schema.Literal("reservedJobs"), name: Schema.String, started: Schema.Finite }),
@@ -164,14 +165,23 @@ const kindOf = <A extends Cells.CleanupAction>(action: A): Kind<A> | undefined =
   Object.hasOwn(kinds, action.kind) ? (kinds[action.kind] as unknown as Kind<A>) : undefined
 
 /**
- * Returns how many of the items and tuples that these actions requeue are suspects after this crash (`crashes.ts`).
- * Fetches them all together. Each would otherwise need a round trip of its own.
+ * Returns how much of the work that these actions end is suspect after this crash (`crashes.ts`), in all collections.
+ * Fetches the items and tuples together. Each would otherwise need a round trip of its own.
  */
-export const countSuspects = (tx: TxView, cells: ReadonlyArray<{ readonly value: Value }>): number => {
-  const actions = cells.map(({ value }) => Cells.cleanupOf(value))
-  const keys = actions.flatMap((it) => (it.kind === "requeueItem" || it.kind === "requeueTuple" ? [it.inFlight] : []))
+export const countSuspects = (tx: TxView, cells: ReadonlyArray<Item>, max: number): number => {
+  const keys: Array<Key> = []
+  let suspects = 0
+  for (const { key, value } of cells) {
+    const it = Cells.cleanupOf(value)
+    if (it.kind === "requeueItem" || it.kind === "requeueTuple") keys.push(it.inFlight)
+    else if (it.kind === "unlock" && isOfSubscription(it) && hadSuspect(tx, it, key)) suspects++
+    else if (it.kind === "jobs") {
+      const { jobs } = new JobStates(it.name).abandoned(tx, sidOf(key), max)
+      suspects += jobs.filter(({ metadata }) => isSuspect(crashesInARow(metadata) + 1)).length
+    }
+  }
   tx.prefetch(keys, [])
-  return keys.flatMap((key) => tx.get(key) ?? []).filter((value) => isSuspect(crashesOf(value) + 1)).length
+  return suspects + keys.flatMap((key) => tx.get(key) ?? []).filter((value) => isSuspect(crashesOf(value) + 1)).length
 }
 
 /**

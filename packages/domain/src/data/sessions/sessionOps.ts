@@ -129,7 +129,7 @@ export const runCleanup = (tx: TxView, sid: string, max: number, recovery: Recov
   const end = prefixEnd(Cells.cleanupPrefix(sid))
   for (let start = Cells.cleanupPrefix(sid); ;) {
     const items = tx.range({ start, end, limit: max })
-    const cleanup = { max, suspects: countSuspects(tx, items), recovery }
+    const cleanup = { max, suspects: countSuspects(tx, items, max), recovery }
     let unknown = 0
     for (const { key, value } of items) {
       const result = runAction(tx, key, value, cleanup)

@@ -53,7 +53,8 @@ const DeliveredWire = Schema.Struct({
   deliveries: Schema.Int,
   failures: Schema.Int,
   failingMillis: Schema.Finite,
-  waitMillis: Schema.Finite
+  waitMillis: Schema.Finite,
+  suspects: omittable(Schema.Int)
 })
 const EventWire = Schema.Union([
   Schema.Struct({ _tag: Schema.Literals(["Begun", "Cancelled"]), deliveries }),

@@ -4,7 +4,7 @@
  *
  * A message that succeeds costs no write here, so nothing records that its first delivery has begun. If the worker dies
  * then, the cleanup of its lock counts that delivery (`deadWorkers.ts`). A worker records each later delivery before
- * its handler starts, so its successor can tell that it has crashed.
+ * its handler starts, so the cleanup can tell a crash of the handler from a death during a backoff.
  *
  * The cleanup has no handle of the topic, so this needs only names.
  */
@@ -15,7 +15,9 @@ import type { Value } from "../../../core/values/Value.ts"
 import { isExpired } from "../../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../../stm/kernel/refusals.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
+import { backoffAfterCrash, isSuspect } from "../../leases/crashes.ts"
 import { type Cursor, cursorOf, subscriptionPrefixOf } from "./Cursor.ts"
+import { maxBackoffMillis } from "./MessageRetries.ts"
 
 /** A message of the topic or a retried letter, which a subscription has not finished. */
 export interface Unread {
@@ -32,7 +34,10 @@ export interface Count {
   /** The deliveries whose handler has failed. Any other is running, or has crashed. */
   readonly failures?: number | undefined
   readonly firstFailedMillis?: number | undefined
+  /** When the next delivery may begin. `undefined` while one runs. */
   readonly dueMillis?: number | undefined
+  /** The suspects of the process in the last crash (`crashes.ts`). */
+  readonly suspects?: number | undefined
   /** The last error of a handler. It is left out if the store's limit on values has no room for it. */
   readonly error?: string | undefined
 }
@@ -44,6 +49,8 @@ export interface Count {
 type Counts = { readonly [Slot in Unread["slot"]]?: Count | undefined }
 
 const noCount: Count = { cursor: "", deliveries: 0 }
+
+const crashesOf = ({ deliveries, failures = 0 }: Count): number => deliveries - failures
 
 /** The prefix of the dead or the retried letters of all subscriptions of a topic. */
 export const lettersOf = (topic: string, state: "dead" | "retried"): Key => encode([topic, false, state])
@@ -120,17 +127,37 @@ export class Backlog {
     tx.delete(letter.key)
   }
 
-  /** Counts a first delivery of what comes next, after the death of the active worker. */
-  countFirstDelivery(tx: TxView): void {
+  /** Whether the death of the active worker makes its message a suspect. */
+  hasSuspect(tx: TxView): boolean {
+    const running = this.running(tx)
+    return running !== undefined && isSuspect(crashesOf(running.count))
+  }
+
+  /**
+   * Counts a crash after the death of the active worker. The backoff holds up all later messages, so it is far shorter
+   * than a job's. `seed` must differ between the subscriptions of a process, or their handlers would start together.
+   */
+  countCrash(tx: TxView, suspects: number, seed: string): void {
+    const running = this.running(tx)
+    if (running === undefined) return
+    const dueMillis = tx.nowMillis() + backoffAfterCrash(crashesOf(running.count), seed, maxBackoffMillis)
+    this.setCount(tx, running.slot, { ...running.count, dueMillis, suspects })
+  }
+
+  /** Returns the delivery that the active worker may be running, which may be a first one. */
+  private running(tx: TxView): { readonly slot: Unread["slot"]; readonly count: Count } | undefined {
     const position = tx.get(subscriptionPrefixOf(encode([this.topic, false])) + this.part)
-    if (position === undefined) return
+    if (position === undefined) return undefined
     const items = encode([this.topic, true])
     // A publisher must not make the cleanup conflict. An eviction may leave one expired message (`Retention.ts`).
     const message = tx
       .peek({ start: successor(items + cursorOf(position)), end: prefixEnd(items), limit: 2 })
       .find(({ value }) => !isExpired(value, tx.nowMillis()))
     const next = this.nextLetter(tx) ?? (message && { slot: "message", cursor: message.key.slice(items.length) })
-    if (next === undefined || (this.countOf(tx, next)?.deliveries ?? 0) > 0) return
-    this.setCount(tx, next.slot, { cursor: next.cursor, deliveries: 1 })
+    if (next === undefined) return undefined
+    const { cursor, slot } = next
+    const count = this.countOf(tx, next)
+    if (count === undefined || count.deliveries === 0) return { slot, count: { cursor, deliveries: 1 } }
+    return count.dueMillis === undefined ? { slot, count } : undefined
   }
 }

@@ -26,6 +26,8 @@ export interface Delivered {
   readonly failingMillis: number
   /** The rest of the backoff. */
   readonly waitMillis: number
+  /** The suspects of the process in the message's last crash, if it had one (`crashes.ts`). */
+  readonly suspects?: number | undefined
 }
 
 export interface FailedDelivery {

@@ -138,6 +138,8 @@ export class SubscriptionCells {
         cursor,
         deliveries: event._tag === "Cancelled" ? deliveries - 1 : deliveries,
         error: event.error ?? before?.error,
+        dueMillis: event._tag === "Cancelled" ? (before?.dueMillis ?? tx.nowMillis()) : before?.dueMillis,
+        ...(event._tag === "Begun" && before?.deliveries !== deliveries && { dueMillis: undefined }),
         ...(event._tag === "Failed" && {
           failures: event.failures,
           firstFailedMillis: before?.firstFailedMillis ?? tx.nowMillis(),
@@ -152,8 +154,8 @@ export class SubscriptionCells {
     const count = backlog.countOf(tx, next)
     if (count === undefined) return undefined
     const now = tx.nowMillis()
-    const { deliveries, dueMillis = now, failures = 0, firstFailedMillis = now } = count
-    return { deliveries, failures, failingMillis: now - firstFailedMillis, waitMillis: dueMillis - now }
+    const { deliveries, dueMillis = now, failures = 0, firstFailedMillis = now, suspects } = count
+    return { deliveries, failures, failingMillis: now - firstFailedMillis, waitMillis: dueMillis - now, suspects }
   }
 
   /** Makes a dead letter. If its error or its count would make it too large for the store, it goes without. */

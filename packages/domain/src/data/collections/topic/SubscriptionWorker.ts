@@ -222,8 +222,8 @@ export class SubscriptionWorker<M extends Positioned> {
   }
 
   /**
-   * Reads the message again for each delivery, so that a skip or a `seek` takes effect. Only a worker with `retry` waits
-   * for a stored backoff. The others begin at once, because a new worker may bring the cure.
+   * Reads the message again for each delivery, so that a skip or a `seek` takes effect. A worker without `retry`
+   * waits for a stored backoff only if the message has crashed. Otherwise it begins at once: it may bring the cure.
    */
   private take(): Effect.Effect<HeldMessage<M>, StoreError | StandBy, any> {
     return Effect.gen({ self: this }, function* () {
@@ -240,13 +240,14 @@ export class SubscriptionWorker<M extends Positioned> {
         const { delivered, message } = next
         const id = idOf(message.position)
         if (delivered === undefined) return { ...next, session, id, deliveries: 1, failures: 0, firstFailed: undefined }
-        const { deliveries, failingMillis, failures, waitMillis } = delivered
+        const { deliveries, failingMillis, failures, suspects, waitMillis } = delivered
         // The schedule needs that time by the worker's own clock.
         const firstFailed = failures === 0 ? undefined : (yield* Clock.currentTimeMillis) - failingMillis
-        if (hasSchedule && isCulprit(deliveries - failures, 1))
+        if (hasSchedule && isCulprit(deliveries - failures, suspects ?? 1))
           yield* source.record(message.position, { _tag: "Dead", deliveries, error: crashMessage })
         // A `seek` to the same message ends a backoff too, but wakes no worker.
-        else if (hasSchedule && waitMillis > 0) yield* this.backOff(id, Math.min(waitMillis, maxBackoffMillis))
+        else if ((hasSchedule || suspects !== undefined) && waitMillis > 0)
+          yield* this.backOff(id, Math.min(waitMillis, maxBackoffMillis))
         else return yield* this.begin({ ...next, session, id, deliveries: deliveries + 1, failures, firstFailed })
       }
     }).pipe(Effect.catchIf(isUndecodable, (error) => this.giveWay(error)))
