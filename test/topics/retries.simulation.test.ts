@@ -276,8 +276,18 @@ describe.each(sides)("a worker %s", (side) => {
     expect(site.seen).toEqual(["-2#1 after a gap", "3#1 after a gap", "-2#1"])
   })
 
+  test("runs `onDead` for a message that kills its process ten times", function* (site) {
+    const deaths: Array<unknown> = []
+    const onDead = ({ value }: DTopic.Message<number>, letter: object) =>
+      Effect.sync(() => deaths.push([value, letter]))
+    yield* site.publish(-1)
+    for (let i = 0; i < 11; i++) site.replica(side, killsIfNegative, { retry: Schedule.forever, onDead })
+    yield* Effect.sleep("12 minutes")
+    expect(deaths).toEqual([[-1, { deliveries: 10, failure: crashed }]])
+  })
+
   test("retries by default if its schedule throws, and refuses what is no schedule", function* (site) {
-    const { fiber } = site.replica(side, failsIfNegative, { retry: () => Schedule.forever })
+    const { fiber } = site.replica(side, failsIfNegative, { retry: { times: 3 } })
     expect(outcomeOf(yield* Effect.timeout(Fiber.await(fiber), "1 second"))).toContain("InvalidInput")
     site.replica(side, failsIfNegative, { retry: Schedule.while(Schedule.forever, () => Effect.die("a bug")) })
     yield* site.after(site.publish(-1), 600)

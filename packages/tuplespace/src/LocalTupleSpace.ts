@@ -27,6 +27,7 @@ import {
   isPauseNear,
   type Redelivery,
   redeliveryOf,
+  standingOf,
   refuseInTransaction,
   refuseWorkerInTransaction,
   warnOfDeadLetter,
@@ -48,7 +49,9 @@ import { limitsOf, type SpaceLimits, spaceOptionNames } from "./internal/limits.
 import { LocalBackoffs } from "./internal/LocalBackoffs.ts"
 import type { Definition, Interest, Leased, Notice, TupleSpace } from "./TupleSpace.ts"
 import {
+  type AnyPolicy,
   asHandler,
+  type Decidable,
   callSite,
   deliveryAnnotations,
   leaseEndedError,
@@ -203,7 +206,7 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   readonly worker = <const P>(
     template: P,
     handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>>) => Effect.Effect<unknown, unknown, any>,
-    options?: WorkerOptions
+    options?: WorkerOptions & AnyPolicy
   ): Effect.Effect<never, StoreError, any> => {
     const { name } = this
     const lease = this.lease(template, true)
@@ -219,7 +222,11 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
       {
         options,
         definition: HandlerDefinition.ofHandler(name, handler, callSite(), "space"),
-        describe: (held) => held
+        describe: (held) => held,
+        itemOf: ({ deliveries, leased }) => ({
+          value: leased.tuple,
+          standing: standingOf(this.redelivery, deliveries, 0)
+        })
       }
     )
     return Effect.andThen(refuseWorkerInTransaction, worker)
@@ -265,12 +272,12 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
   private lease<P>(template: P, isOfWorker = false) {
     const toLease = (entry: Entry<T>) => {
       this.leased++
-      let isOver = false
+      const outcome: Decidable = {}
       const end = (exit: Exit.Exit<unknown, unknown>, isInWorker: boolean): Effect.Effect<void> => {
-        if (isOver) return Effect.void
-        isOver = true
+        if (outcome.state === "done") return Effect.void
+        outcome.state = "done"
         if (Exit.isFailure(exit)) {
-          const ended = this.endLease(entry, deliveryEndOf(exit.cause, isInWorker))
+          const ended = this.endLease(entry, deliveryEndOf(this.redelivery, exit.cause, isInWorker, outcome.decision))
           if (exit !== closedWithoutDone) return ended
           return Effect.andThen(ended, warnWithoutDone(this, `Space ${JSON.stringify(this.name)}`))
         }
@@ -278,11 +285,13 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
         return Effect.void
       }
       const done = outsideTransaction(() =>
-        isOver ? Effect.fail(leaseEndedError(`Space ${JSON.stringify(this.name)}: the tuple`)) : end(Exit.void, false)
+        outcome.state === "done"
+          ? Effect.fail(leaseEndedError(`Space ${JSON.stringify(this.name)}: the tuple`))
+          : end(Exit.void, false)
       )
       const deliveries = entry.history.deliveries + 1
       const leased = { tuple: tupleOf<T, P>(entry), deliveries, done }
-      return { ...neverLost, label: `tuple ${entry.stamp}`, deliveries, end, leased }
+      return Object.assign(outcome, { ...neverLost, label: `tuple ${entry.stamp}`, deliveries, end, leased })
     }
     return this.match(template, true, toLease, isOfWorker)
   }
@@ -348,9 +357,9 @@ class Space<T extends ReadonlyArray<unknown>, Ps extends Predicates> implements 
     const ended = Effect.withFiber((fiber) => {
       this.leased--
       const now = fiber.getRef(Clock.Clock).currentTimeMillisUnsafe()
-      const { backoffMillis, maxDeliveries } = this.redelivery
+      const { backoffMillis, isStrict, maxDeliveries } = this.redelivery
       const deliveries = entry.history.deliveries + 1
-      const terms = { maxDeliveries, backoffMillis: backoffMillis(deliveries) }
+      const terms = { maxDeliveries: isStrict ? maxDeliveries : Infinity, backoffMillis: backoffMillis(deliveries) }
       const { history, next } = afterDelivery({ ...entry.history, deliveries }, end, terms)
       if (next === "dead") this.dead.add({ ...entry, history, expiresAtMillis: Infinity })
       else this.backoffs.add({ ...entry, history }, Math.min(now + next, entry.expiresAtMillis), fiber.context)

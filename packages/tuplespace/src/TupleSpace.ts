@@ -11,12 +11,14 @@ import type * as Option from "effect/Option"
 import type * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import type * as Types from "effect/Types"
 import type { SetOptions } from "@weft/domain/DSet"
 import type { Undelivered } from "@weft/domain/DQueue"
 import type { WorkerOptions } from "@weft/domain/DJobs"
+import type { Transaction } from "@weft/domain/Tx"
 import type { Stamp } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
-import type { CallbackArgument, NoPromise, TupleHint } from "@weft/domain/internal/client"
+import type { CallbackArgument, NoPromise, TupleHint, WorkerPolicy } from "@weft/domain/internal/client"
 import type { Match, Predicates, Template } from "./core/Template.ts"
 
 export { any, is, where } from "./core/Template.ts"
@@ -245,11 +247,15 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly worker: <const P extends Template<T, Ps>, B, E, R2>(
+  readonly worker: <const P extends Template<T, Ps>, B, E, R2, R3 = never, R4 = never, R5 = never>(
     template: P,
     handler: (tuple: Match<T, P>, leased: Leased<Match<T, P>> & L) => Effect.Effect<B, E, R2> & NoPromise<B>,
-    options?: WorkerOptions
-  ) => Effect.Effect<never, StoreError, R | Exclude<R2, Scope.Scope>>
+    options?: WorkerOptions & WorkerPolicy<Match<T, P>, E, R3, R4, R5>
+  ) => Effect.Effect<
+    never,
+    StoreError,
+    R | Exclude<R2, Scope.Scope> | Types.NoInfer<R3 | R4 | Exclude<R5, Transaction>>
+  >
   /**
    * Takes the oldest match under a lease, waiting for one, and runs `handler` with it. If the handler succeeds, the tuple
    * is removed permanently. If it fails or its process dies, the tuple returns after `redeliverAfter`, or becomes a dead

@@ -49,7 +49,9 @@ import { leaseEndedError, isCausedByLeaseLoss, leaseLostError } from "./LeaseLos
 import { trackedEnd } from "./LocalWork.ts"
 import { canGiveBackIn, type Reserver } from "./reservations.ts"
 import type { Unreadable } from "./schemaDigests.ts"
-import { runStoreWorker } from "./runStoreWorker.ts"
+import type { Decision } from "./Decided.ts"
+import type { Standing } from "./itemPolicy.ts"
+import { buryIn, runStoreWorker } from "./runStoreWorker.ts"
 import { type BatchSteps, SlotBatches } from "./SlotBatches.ts"
 import type { Prefetcher, SlotLeases } from "./SlotLeases.ts"
 import type { ItemWorker } from "./workerSlots.ts"
@@ -68,6 +70,9 @@ export interface LeasedItem {
    * at the end of the handler or scope. It returns `false` if the lease was lost.
    */
   lateRemoval?: Effect.Effect<boolean, StoreError, any>
+  /** As in `Decidable`. */
+  decision?: Decision | undefined
+  readonly standing?: Standing | undefined
   /** As in `Prefetchable`. */
   mayPrefetch?: boolean | undefined
 }
@@ -325,7 +330,7 @@ export class LeasedHandlers<H extends LeasedItem> {
   worker(
     leasing: Leasing<H>,
     handler: (held: H, done: Done) => Effect.Effect<unknown, unknown, any>,
-    worker: Omit<ItemWorker<H>, "describe">
+    { workOf, ...worker }: Omit<ItemWorker<H>, "describe" | "itemOf"> & { readonly workOf: (held: H) => unknown }
   ): Effect.Effect<never, StoreError, any> {
     const { batch, describe, end, take } = leasing
     const leasesOf = (batches: SlotBatches<H>, { engine }: StoreShape): SlotLeases<H, unknown> => ({
@@ -356,8 +361,18 @@ export class LeasedHandlers<H extends LeasedItem> {
     })
     const run = this.counted(handler, leasing)
     const { base } = this.provider
+    const itemOf: ItemWorker<H>["itemOf"] = (held) => ({
+      value: workOf(held),
+      standing: held.standing,
+      bury: (cause) => {
+        // A reset, or an earlier try whose outcome was unknown, may have ended the delivery.
+        const isHeld = base.operation("onDead", (tx) => batch.keysOf(held).every((key) => tx.get(key) !== undefined))
+        const ended = Effect.flatMap(isHeld, (is) => (is ? end(held, Exit.failCause(cause), true) : Effect.succeed(is)))
+        return buryIn(base, ended)
+      }
+    })
     return Effect.flatMap(base.store, (store) =>
-      runStoreWorker(this.provider, leasesOf(new SlotBatches(base, batch), store), run, { ...worker, describe })
+      runStoreWorker(this.provider, leasesOf(new SlotBatches(base, batch), store), run, { ...worker, describe, itemOf })
     )
   }
 

@@ -15,8 +15,10 @@ import type { DeliveryHistory } from "../../core/values/ValueMetadata.ts"
 import { limitsOf } from "../../stm/kernel/refusals.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
 import { backoffAfterCrash, crashMessage, fractionOf, isCulprit, isSuspect } from "./crashes.ts"
+import { type Decision, decisionIn } from "./Decided.ts"
 import { messageOf } from "./describeCause.ts"
 import { backoffAfterInterruption } from "./interruptions.ts"
+import type { Standing } from "./itemPolicy.ts"
 import type { Recovery } from "./Recovery.ts"
 
 /**
@@ -26,7 +28,15 @@ import type { Recovery } from "./Recovery.ts"
  * - an error: the handler has failed.
  * - a crash: its process has died. That counts as a delivery, too.
  */
-export type DeliveryEnd = "cancelled" | "interrupted" | { readonly error: string } | Crash
+export type DeliveryEnd = "cancelled" | "interrupted" | Failure | Crash
+
+interface Failure {
+  readonly error: string
+  /** What the `retry` of a worker has decided. */
+  readonly decision?: Decision | undefined
+  /** The default limit, which holds only without such a decision. */
+  readonly maxFailures?: number | undefined
+}
 
 interface Crash {
   /** How many suspects the dead process had (`crashes.ts`). */
@@ -37,9 +47,14 @@ interface Crash {
 }
 
 /** Classifies the end of a delivery whose handler has not succeeded. A worker is only interrupted when it stops. */
-export const deliveryEndOf = (cause: Cause.Cause<unknown>, isOfWorker: boolean): DeliveryEnd => {
-  if (!Cause.hasInterruptsOnly(cause)) return { error: messageOf(cause) }
-  return isOfWorker ? "cancelled" : "interrupted"
+export const deliveryEndOf = (
+  { isStrict, maxDeliveries }: Redelivery,
+  cause: Cause.Cause<unknown>,
+  isOfWorker: boolean,
+  decision = decisionIn(cause)
+): DeliveryEnd => {
+  if (Cause.hasInterruptsOnly(cause)) return isOfWorker ? "cancelled" : "interrupted"
+  return { error: messageOf(cause), decision, maxFailures: isStrict ? undefined : maxDeliveries }
 }
 
 /** The settings that decide what follows the failure of one delivery. */
@@ -101,7 +116,9 @@ export const afterDelivery = (
   if (typeof end === "object") {
     if ("seed" in end) return afterCrash(history, end, limits)
     const { backoffMillis = doubledBackoffMillis(history.deliveries), maxDeliveries } = limits
-    return { history: { ...history, ...end }, next: history.deliveries < maxDeliveries ? backoffMillis : "dead" }
+    const { decision, error, maxFailures = Infinity } = end
+    const next = decision ?? (history.deliveries - history.crashes < maxFailures ? backoffMillis : "dead")
+    return { history: { ...history, error }, next: history.deliveries < maxDeliveries ? next : "dead" }
   }
   const undone = { ...history, deliveries: Math.max(0, history.deliveries - 1) }
   if (end === "cancelled") return { history: undone, next: 0 }
@@ -198,9 +215,22 @@ export const beginDelivery = (
   return {
     value: ValueMetadata.withDeliveries(waiting, deliveries, isPrefetch ? prefetchNote : undefined),
     deliveries,
-    maxDeliveries: maxDeliveries + (isStrict ? 0 : ValueMetadata.crashesOf(waiting)),
+    // The `retry` of a worker may go beyond the default limit, so that must end no crash (`Failure.maxFailures`).
+    maxDeliveries: isStrict
+      ? maxDeliveries
+      : Math.max(maxDeliveries + ValueMetadata.crashesOf(waiting), deliveries + 1),
     backoffMillis: backoffMillis(deliveries)
   }
+}
+
+/** `deliveries` includes the one that begins. */
+export const standingOf = (
+  { isStrict, maxDeliveries }: Redelivery,
+  deliveries: number,
+  crashes: number
+): Standing | undefined => {
+  if (deliveries - (isStrict ? 0 : crashes) >= maxDeliveries) return { crashes, limit: isStrict ? "set" : "default" }
+  return crashes === 0 ? undefined : { crashes }
 }
 
 /**

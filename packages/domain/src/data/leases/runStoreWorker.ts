@@ -4,10 +4,13 @@ import { removeSeriesIfDropped } from "../../backend/metricSeries.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { HolderSession } from "../../stm/client/cutOff.ts"
 import { refuseWorkerInTransaction } from "../../stm/context/onlyOutside.ts"
+import { retryEachTransaction } from "../../stm/context/outageRetries.ts"
 import { storeIn, type StoreShape } from "../../stm/engine/StoreKey.ts"
+import { transactWith } from "../../stm/Tx.ts"
 import type { Collection } from "../collections/base/Collection.ts"
 import { type LocalWork, localWork } from "./LocalWork.ts"
 import type { SlotLeases } from "./SlotLeases.ts"
+import { type Bury, onDeadMillis } from "./WorkerPolicy.ts"
 import { type ItemWorker, runItemWorker } from "./workerSlots.ts"
 
 /**
@@ -22,6 +25,15 @@ const inTenant = <H>({ end, take }: SlotLeases<H, unknown>, work: LocalWork): Sl
     ),
   end
 })
+
+/** Runs a worker's `onDead` in one transaction with `store`, if that has stored the dead letter. */
+export const buryIn =
+  (base: Collection<any>, store: Effect.Effect<boolean, StoreError, any>): Bury =>
+  (onDead) => {
+    const body = Effect.tap(store, (isStored) => (isStored ? onDead : Effect.void))
+    const options = { store: base.store, label: `${base.name}.onDead`, timeout: onDeadMillis }
+    return retryEachTransaction(base.store, transactWith(body, options))
+  }
 
 export const runStoreWorker = <H extends { readonly session: HolderSession }>(
   { base, label }: { readonly base: Collection<any>; readonly label: string },

@@ -16,6 +16,7 @@ import type { StoreError } from "../../backend/StoreError.ts"
 import { untraced } from "../../backend/untraced.ts"
 import { warnOfCutOff } from "./leasedRuns.ts"
 import { listOf } from "./listOf.ts"
+import { type AnyPolicy, policyOptionNames } from "./WorkerPolicy.ts"
 
 /** The options of the `worker` of a job queue, a queue or a tuple space. */
 export interface WorkerOptions {
@@ -28,7 +29,8 @@ export interface WorkerOptions {
   readonly grace?: Duration.Input | undefined
   /**
    * The most work that the worker leases ahead of its free handlers. It does that only in a backlog whose handlers take
-   * under 5 ms, and gives back what has not started within 20 ms. 0 turns it off. Default: 384.
+   * under 5 ms, and gives back what has not started within 20 ms. 0 turns it off. Default: 384, or 0 for a
+   * worker of items or tuples with `retry`.
    */
   readonly prefetch?: number | undefined
 }
@@ -120,7 +122,7 @@ export interface Lifecycle {
    * has stopped by itself fails with `Closed`, too.
    */
   readonly isClosing?: Effect.Effect<boolean, never, any> | undefined
-  readonly options: WorkerOptions | undefined
+  readonly options: (WorkerOptions & AnyPolicy) | undefined
   /** Set for those of Weft's own workers whose handlers are meant to be interrupted. They log no warning for that. */
   readonly stopsQuietly?: boolean | undefined
 }
@@ -134,7 +136,7 @@ export const runUntilStopped = (
   work: (capacity: Capacity, running: RunningHandlers) => Effect.Effect<never, StoreError, any>
 ): Effect.Effect<never, StoreError, any> =>
   Effect.gen(function* () {
-    yield* requireKnownOptions("A worker", options, { ...workerOptionNames, prefetch: true })
+    yield* requireKnownOptions("A worker", options, { ...workerOptionNames, ...policyOptionNames, prefetch: true })
     // The cast is right, because `wholeNumber` throws only `StoreError`.
     const capacity = yield* Effect.try({
       try: (): Capacity => ({

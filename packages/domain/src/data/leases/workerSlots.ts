@@ -6,6 +6,7 @@
  */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import type * as Fiber from "effect/Fiber"
 import { identity } from "effect/Function"
 import { isOutage } from "../../backend/errors.ts"
@@ -15,14 +16,15 @@ import type { HolderSession } from "../../stm/client/cutOff.ts"
 import type { Definition } from "../../stm/interop/Definition.ts"
 import { hasTracer } from "../../stm/interop/spans.ts"
 import { deliveryAnnotations, type NamedDelivery } from "./asHandler.ts"
-import { failIfInterruptedByItself, runWhileLeased } from "./leasedRuns.ts"
+import { type Decidable, type FailedItem, itemPolicy } from "./itemPolicy.ts"
+import { failIfInterruptedByItself, interruptedByItself, runWhileLeased } from "./leasedRuns.ts"
 import { inHandlerSpan, logHandlerFailure } from "./observeHandler.ts"
 import type { Prefetchable } from "./Prefetch.ts"
 import { prefetchingSlots } from "./prefetchingSlots.ts"
 import type { SlotLeases } from "./SlotLeases.ts"
 import { type Lifecycle, type RunningHandlers, runUntilStopped } from "./workerLifecycle.ts"
 
-interface Held extends Prefetchable {
+interface Held extends Prefetchable, Decidable {
   readonly session: HolderSession
 }
 
@@ -70,6 +72,8 @@ export const repeatSlot = <E, R>(turn: Effect.Effect<void, E, R>): Effect.Effect
 export interface ItemWorker<H> extends Pick<Lifecycle, "options"> {
   readonly definition: Definition
   readonly describe: (held: H) => NamedDelivery
+  /** Returns what `retry` and `onDead` need. The worker of a subscription runs these itself. */
+  readonly itemOf?: (held: H) => Omit<FailedItem, keyof NamedDelivery>
   /** Wraps the loop of each slot, for example in a lock. */
   readonly around?: (slot: Effect.Effect<never, StoreError, any>) => Effect.Effect<never, StoreError, any>
 }
@@ -84,7 +88,7 @@ interface ItemSource<H> extends SlotLeases<H, unknown>, Omit<Lifecycle, "options
 export const runItemWorker = <H extends Held>(
   source: ItemSource<H>,
   handler: (held: H) => Effect.Effect<unknown, unknown, any>,
-  { around = identity, definition, describe, options }: ItemWorker<H>
+  { around = identity, definition, describe, itemOf, options }: ItemWorker<H>
 ): Effect.Effect<never, StoreError, any> => {
   const { name } = source
   const logFailure = (held: H, cause: Cause.Cause<unknown>) => {
@@ -101,9 +105,23 @@ export const runItemWorker = <H extends Held>(
       const { deliveries, label } = describe(held)
       return inHandlerSpan(name, label, logged, { "weft.delivery": deliveries })
     })
-  const slot = { labelOf: (held: H) => describe(held).label, run, logFailure }
-  return runUntilStopped({ ...source, options }, (capacity, running) =>
+  /** The policy runs in the fiber of the handler, so a stop grants it the same grace, and a lost lease ends it. */
+  const runWithPolicy = (running: RunningHandlers) => {
+    if (options?.retry === undefined && options?.onDead === undefined) return run
+    const apply = itemPolicy(source.label, options)
+    return (held: H) =>
+      Effect.tapCause(run(held), (cause) => {
+        const failure = Cause.hasInterruptsOnly(cause) ? interruptedByItself : Exit.failCause(cause)
+        if (Exit.isSuccess(failure) || (failure === interruptedByItself && running.stopping.isOpen()))
+          return Effect.void
+        return apply(held, { ...describe(held), ...itemOf!(held) }, failure.cause)
+      })
+  }
+  // Without a backoff, a failed item comes next again. Prefetched ones would overtake it.
+  const withDefaults = options?.retry === undefined ? options : { ...options, prefetch: options.prefetch ?? 0 }
+  return runUntilStopped({ ...source, options: withDefaults }, (capacity, running) =>
     Effect.flatMap(Effect.all([source.outages, Effect.context<any>()]), ([outages, context]) => {
+      const slot = { labelOf: (held: H) => describe(held).label, run: runWithPolicy(running), logFailure }
       const leases = prefetchingSlots(source, capacity, context)
       // After `CommitUnknown`, a take undoes whatever it may have done. So it is safe to repeat it then, too.
       const loop = () => around(repeatSlot(outages.retry(handleNext(leases, slot, running), isOutage)))

@@ -8,7 +8,7 @@ import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
 import { expect, it } from "vitest"
 import { Backoffs, defaultRetry } from "../../../src/work/jobs/worker/Backoffs.ts"
-import { Decided } from "../../../src/work/jobs/worker/decisions.ts"
+import { Decided } from "../../../src/data/leases/Decided.ts"
 
 type Times = { readonly failures: number; readonly firstFailed: number; readonly now: number }
 

@@ -11,6 +11,7 @@ import type * as Scope from "effect/Scope"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import { constUndefined } from "effect/Function"
+import type { NoInfer as Uninferred } from "effect/Types"
 import type * as Changes from "@weft/domain/Changes"
 import type {
   BatchHandler,
@@ -25,7 +26,11 @@ import type {
   WorkerOptions
 } from "@weft/domain/DJobs"
 import {
+  type AnyPolicy,
   type Attempt,
+  type JobPolicy,
+  makeOwnRetry,
+  type OwnRetry,
   attemptKey,
   Backoffs,
   independently,
@@ -57,6 +62,7 @@ import {
 } from "@weft/domain/internal/client"
 import type { BulkActions, JobsForClients, LeasedJob } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
+import type { Transaction } from "@weft/domain/Tx"
 import type { ClientSession } from "../../client/ClientSession.ts"
 import { outsideRemoteLocks } from "../../client/fences.ts"
 import { beginWait } from "../../client/outageRetries.ts"
@@ -66,6 +72,7 @@ import { changesFeed, withoutStart } from "../changes.ts"
 import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leases/exchanges.ts"
 import { limitField } from "../fields.ts"
 import { controlsHandle, controlsTable } from "./jobControls.ts"
+import { deathsTable, withOnDead } from "./deaths.ts"
 import { addingHandle, addingTable } from "./adding.ts"
 import { bulkHandle, bulkTable, sentCriteria } from "./bulk.ts"
 import {
@@ -191,6 +198,7 @@ const jobsTable = <A, B>(h: LocalJobs<A, B>, schemas: CollectionSchemas) => {
     ...workerTable(h, schemas),
     ...addingTable(h, value),
     ...bulkTable(h),
+    ...deathsTable(h, value),
     awaitResult: rpc("wait", id, result, (p) => h.awaitResult(p.id), { error: NoJobResult }),
     get: rpc(
       "read",
@@ -265,14 +273,18 @@ export interface RemoteJobs<in out A, in out B, out F = unknown, out C = unknown
     page?: Parameters<DJobs<A, B>["list"]>[1]
   ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, Remote>
   /**
-   * As `DJobs.worker`. The handlers run here.
+   * As `DJobs.worker`. The handlers run here, and so do `retry` and `onDead`.
    *
-   * - Errors: `InvalidInput` for an invalid `concurrency` or `grace`.
+   * - Errors: `InvalidInput` for an invalid `concurrency` or `grace`, or for `onDead` if the server's queue has one.
    */
-  readonly worker: <E, R, B2 extends B = B>(
+  readonly worker: <E, R, B2 extends B = B, R3 = never, R4 = never, R5 = never>(
     handler: Handler<A, B, B2, E, R, C>,
-    options?: WorkerOptions
-  ) => Effect.Effect<never, StoreError, Remote | Exclude<R, Scope.Scope>>
+    options?: WorkerOptions & JobPolicy<A, E, R3, R4, R5>
+  ) => Effect.Effect<
+    never,
+    StoreError,
+    Remote | Exclude<R, Scope.Scope> | Uninferred<R3 | R4 | Exclude<R5, Transaction>>
+  >
   /**
    * As `DJobs.batchWorker`, but the handler runs in this client. Set the option `wait` to let a batch fill.
    * While the handler works on a batch that is not full, the client
@@ -280,10 +292,14 @@ export interface RemoteJobs<in out A, in out B, out F = unknown, out C = unknown
    *
    * - Errors: `InvalidInput` for a `size` that is not from 1 to 1,000, or an invalid `concurrency` or `grace`.
    */
-  readonly batchWorker: <E, R, B2 extends B = B>(
-    handler: BatchHandler<A, B2, RemoteRun<B, C>, E, R>,
-    options: BatchOptions
-  ) => Effect.Effect<never, StoreError, Remote | Exclude<R, Scope.Scope>>
+  readonly batchWorker: <E, R, B2 extends B = B, E2 = unknown, R3 = never, R4 = never, R5 = never>(
+    handler: BatchHandler<A, B2, RemoteRun<B, C>, E, R, E2>,
+    options: BatchOptions & JobPolicy<A, E | E2, R3, R4, R5>
+  ) => Effect.Effect<
+    never,
+    StoreError,
+    Remote | Exclude<R, Scope.Scope> | Uninferred<R3 | R4 | Exclude<R5, Transaction>>
+  >
   /**
    * As `DJobs.process`. The handler runs here.
    *
@@ -348,6 +364,15 @@ const deciderOf = <A>(queue: string, retry: Retry<A>) => {
   }
 }
 
+/** Lets the `retry` of a worker decide before that of the client's queue, and before the server. */
+const withOwnRetry = <A, B>(calls: LeaseCalls<Taken<A>, B>, ownRetry: OwnRetry): LeaseCalls<Taken<A>, B> => ({
+  ...calls,
+  decide: (lease, cause) => {
+    const own = ownRetry(lease.item, attemptOf(calls.name, lease), cause, lease.ending?.end._tag === "Succeeded")
+    return Effect.flatMap(own, (made) => (made === undefined && calls.decide?.(lease, cause)) || Effect.succeed(made))
+  }
+})
+
 const leaseCalls = <A, B>(
   stub: Stub<JobsTable<A, B>>,
   schemas: CollectionSchemas,
@@ -383,7 +408,7 @@ const parkerOf = <A, B>({ connection, send, store }: Pick<Stub<JobsTable<A, B>>,
 const runClientWorker = <A, B>(
   stub: Pick<Stub<JobsTable<A, B>>, "connection" | "send" | "store">,
   calls: LeaseCalls<Taken<A>, B>,
-  options: WorkerOptions | undefined,
+  options: (WorkerOptions & AnyPolicy) | undefined,
   handler: SlotHandler<HeldLease<Taken<A>, B>, B> & { readonly label: string }
 ) => {
   // A worker parks as a whole (`runWorker.ts`), so its individual takes never park.
@@ -451,12 +476,15 @@ const workersOf = <A, B>(
     const handled = Effect.suspend(() => handler(lease, remoteRunOf(stub, lease)))
     return observer.observe(lease.item, handled, lease.item)
   }
-  const work = <R>(handler: LeaseHandler<A, B, B, unknown, R>, options?: WorkerOptions) =>
-    runClientWorker(stub, calls, options, {
-      label: observer.label,
-      labelOf: ({ item }) => `job ${JSON.stringify(item.id)}`,
-      run: (lease) => cancels.run(runOf(lease), withRun(handler, lease)),
-      logFailure: ({ item }, cause) => observer.failed(item, cause)
+  const work = <R>(handler: LeaseHandler<A, B, B, unknown, R>, options?: WorkerOptions & AnyPolicy) =>
+    Effect.flatMap(makeOwnRetry(observer.label, options?.retry), (ownRetry) => {
+      const worker = runClientWorker(stub, ownRetry ? withOwnRetry(calls, ownRetry) : calls, options, {
+        label: observer.label,
+        labelOf: ({ item }) => `job ${JSON.stringify(item.id)}`,
+        run: (lease) => cancels.run(runOf(lease), withRun(handler, lease)),
+        logFailure: ({ item }, cause) => observer.failed(item, cause)
+      })
+      return withOnDead<A>(stub, observer.label, options?.onDead, worker)
     })
   return {
     process: (handler) => {
@@ -473,6 +501,8 @@ const workersOf = <A, B>(
       return Effect.flatMap(Batches.make(observer, definition, handler, options), (batches) =>
         work(inBatch(batches, send), {
           grace: options.grace,
+          retry: options.retry,
+          onDead: options.onDead,
           prefetch: 0,
           concurrency: batches.limits.size * batches.limits.calls
         })

@@ -96,7 +96,7 @@ export interface Grant extends Readonly<Response["taken"][number]> {
 }
 
 /** Runs the retry schedule that this client has for a job. */
-type Decide = (cause: Cause.Cause<unknown>) => Effect.Effect<Decision>
+type Decide = (cause: Cause.Cause<unknown>) => Effect.Effect<Decision | undefined>
 
 export interface Ending<B> {
   readonly grant: Grant
@@ -285,7 +285,7 @@ export class Exchanger<A, B> {
    */
   private sendFailure(ending: Ending<B>, cause: Cause.Cause<unknown>): void {
     if (ending.decide === undefined) return this.start("alone", [ending], [])
-    const send = (decided: Exit.Exit<Decision, unknown>) => {
+    const send = (decided: Exit.Exit<Decision | undefined, unknown>) => {
       const end = { ...ending.end, decision: Exit.isSuccess(decided) ? decided.value : undefined }
       this.start("alone", [{ ...ending, end, json: encodeEnd(this.calls.schemas, end) }], [])
     }

@@ -27,7 +27,10 @@ import type { Ending, Exchanger, Grant, Outcome } from "./Exchanger.ts"
 import type { End } from "./exchanges.ts"
 
 /** Runs this client's retry schedule for a job whose handler has failed. */
-export type DecideRetry = (lease: HeldLease<any, any>, cause: Cause.Cause<unknown>) => Effect.Effect<Decision>
+export type DecideRetry = (
+  lease: HeldLease<any, any>,
+  cause: Cause.Cause<unknown>
+) => Effect.Effect<Decision | undefined>
 
 /**
  * For how long `end` waits for a response. `grace`: for the grace period. `untilStop`: until its fiber is interrupted,
@@ -62,6 +65,8 @@ export class HeldLease<A, B> {
    * first. `remoteHandlers.ts` sets both.
    */
   state: "held" | "done" | "ended" = "held"
+  /** What the `retry` of a worker has decided for an item or a tuple. */
+  decision: Decision | undefined
   /** Set by the first `end`. */
   ending: Ending<B> | undefined
   readonly isPrefetched: boolean

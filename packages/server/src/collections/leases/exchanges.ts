@@ -45,9 +45,14 @@ export const leasing = { runs: "standalone", permission: "write" } as const
  */
 export const schemaDigestField = { schemaDigest: omittable(Schema.Int) }
 
+/** What a worker's `retry` and `onDead` must know of an item or a tuple (`Standing`). */
+export const standingField = {
+  standing: omittable(Schema.Struct({ crashes: Schema.Int, limit: omittable(Schema.Literals(["set", "default"])) }))
+}
+
 /**
  * How a client sends the error of a handler. `failure` is the description that the store keeps. `decision` is that of
- * the client's retry schedule for a job. Without it, the server's schedule runs. That gets the error itself if the queue
+ * the client's retry schedule. Without it, the server decides. A job's schedule there gets the error itself if the queue
  * has a Schema for it. Otherwise it gets an `Error` with this `name`, `tag` and `message`, or only the message.
  */
 const failureFields = {

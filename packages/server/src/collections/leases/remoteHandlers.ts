@@ -88,7 +88,8 @@ const warnUnlessAcknowledged = <A, B>(
 const finish = <A, B>(calls: LeaseCalls<A, B>, lease: HeldLease<A, B>, exit: Exit.Exit<B, unknown>, form: Form) =>
   Effect.gen(function* () {
     const encoded = encodeExit(exit, yield* Owner, calls.isTyped)
-    const end: End<B> = encoded._tag === "Interrupted" ? { _tag: form.ifInterrupted } : encoded
+    const decided = encoded._tag === "Failed" ? { ...encoded, decision: lease.decision } : encoded
+    const end: End<B> = decided._tag === "Interrupted" ? { _tag: form.ifInterrupted } : decided
     const wasHeld = yield* lease.end(end, form.wait, Exit.isFailure(exit) ? exit.cause : undefined)
     const outcome = outcomeOf(lease, wasHeld)
     yield* warnUnlessAcknowledged(calls, lease, outcome)

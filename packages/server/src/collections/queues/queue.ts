@@ -13,7 +13,7 @@ import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import type { DPriorityQueue, PriorityOptions } from "@weft/domain/DPriorityQueue"
 import type { Delivery, DQueue, Undelivered } from "@weft/domain/DQueue"
-import type { QueueForClients } from "@weft/domain/internal"
+import type { LeasedDelivery, QueueForClients } from "@weft/domain/internal"
 import { isTooLarge } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { OwnConnection } from "../../client/ownConnection.ts"
@@ -21,7 +21,7 @@ import type { Remote } from "../../client/Remote.ts"
 import { changeOf, omittable, StampWire, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import { deadLetterMethods, deadLetterTable, undeliveredList } from "../leases/deadLetters.ts"
-import { exchangeTable, leaseSchemas, leasing, schemaDigestField } from "../leases/exchanges.ts"
+import { exchangeTable, leaseSchemas, leasing, schemaDigestField, standingField } from "../leases/exchanges.ts"
 import { limitField, optionsOf, requeueCall } from "../fields.ts"
 import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "../data/clear.ts"
@@ -56,8 +56,8 @@ type LocalQueue<A> = DPriorityQueue<A, any> & {
 }
 
 const leaseSchemasOf = <A>(value: Wire<A>) => {
-  const delivery = Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire })
-  return leaseSchemas(wire<Omit<Delivery<A>, "done">>(delivery), wire<unknown>(Dropped))
+  const delivery = Schema.Struct({ value, deliveries: Schema.Int, stamp: StampWire, ...standingField })
+  return leaseSchemas(wire<LeasedDelivery<A>>(delivery), wire<unknown>(Dropped))
 }
 
 /** The table for both kinds of queues. A plain queue refuses an offer with a priority. */
@@ -150,7 +150,7 @@ const leasedTakesOf = <A>(
   { connection, name, send, store }: Stub<QueueTable<A>>,
   value: Wire<A>
 ): Pick<DQueue<A, Remote, WithLease>, "process" | "takeLeased" | "worker"> => {
-  type Item = Omit<Delivery<A>, "done">
+  type Item = LeasedDelivery<A>
   const label = `Queue ${JSON.stringify(name)}`
   const labelOf = ({ stamp }: Item) => `item ${stamp.version}.${stamp.index}`
   const calls: LeaseCalls<Item, unknown> = {
@@ -166,7 +166,10 @@ const leasedTakesOf = <A>(
     labelOf: (item) => `${label}: ${labelOf(item)}`
   }
   const { handle, scoped } = remoteHandlers(calls)
-  const delivery = (lease: HeldLease<Item, unknown>) => ({ ...lease.item, ...deliveryOf(calls, lease) })
+  const delivery = (lease: HeldLease<Item, unknown>) => {
+    const { deliveries, stamp, value } = lease.item
+    return { value, deliveries, stamp, ...deliveryOf(calls, lease) }
+  }
   const describe = ({ item }: HeldLease<Item, unknown>) => ({ label: labelOf(item), deliveries: item.deliveries })
   const run =
     <B, E, R>(handler: (value: A, given: Delivery<A> & WithLease) => Effect.Effect<B, E, R>) =>
@@ -177,7 +180,8 @@ const leasedTakesOf = <A>(
       runRemoteWorker({ name, label }, calls, run(handler), {
         options,
         definition: Definition.ofHandler(name, handler, callSite(), "queue"),
-        describe
+        describe,
+        itemOf: ({ item }) => item
       }),
     process: (handler, options) => withGraceOf(options, (graceMillis) => handle(run(handler), { graceMillis })),
     takeLeased: Effect.map(scoped(label), delivery)

@@ -79,7 +79,7 @@ interface LocalTopic<A> extends DTopic<A, any> {
       readonly position: Stamp
       readonly hasMissed?: boolean | undefined
     }) => Call<Message<A>>
-    readonly record: (position: Stamp, event: DeliveryEvent) => Call<void>
+    readonly record: (position: Stamp, event: DeliveryEvent) => Call<boolean>
     readonly removeStep: (limit: number) => Call<number>
     readonly nextId: (known?: string) => Effect.Effect<string, StoreError, any>
     readonly countHandler: (exit: Exit.Exit<void, string>, millis: number) => Effect.Effect<void, StoreError, any>
@@ -144,7 +144,7 @@ const handlerTable = (h: LocalTopic<any>) => {
       { name, position: StampWire, event: EventWire, error: Schema.optional(Schema.String) },
       Schema.Void,
       ({ error, event, ...p }) =>
-        h.subscription(p.name).record(p.position, error === undefined ? event : { error, ...event })
+        Effect.asVoid(h.subscription(p.name).record(p.position, error === undefined ? event : { error, ...event }))
     ),
     failed: rpc(
       "read",

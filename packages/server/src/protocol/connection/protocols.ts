@@ -13,8 +13,9 @@ import { Denied } from "@weft/domain/StoreError"
  * 3. The question of a restore whether `PostgresTx` has used the store.
  * 4. Groups of the calls of a function.
  * 5. Workflows, and the retries and dead letters of subscriptions.
+ * 6. The `retry` of a worker of items or tuples, and the `onDead` of a client's worker.
  */
-export const protocol: number = 5
+export const protocol: number = 6
 
 /** The protocol of the oldest clients that a server serves: that of the latest release. */
 export const oldestProtocol: number = 5

@@ -2,13 +2,11 @@
  * Decides what follows a failed delivery of a message, in the worker whose handler has failed. There the error still has
  * its class. Clients of a server use this too, so it imports nothing of the engine.
  */
-import * as Cause from "effect/Cause"
+import type * as Cause from "effect/Cause"
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
-import type * as Schedule from "effect/Schedule"
-import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { messageOf, shorten } from "../../leases/describeCause.ts"
-import { type Steps, stepTo } from "../../leases/scheduleSteps.ts"
+import { type AnyPolicy, WorkerRetries } from "../../leases/WorkerPolicy.ts"
 
 /** What a worker stores about the delivery with this number. Storing it twice changes nothing. */
 export type DeliveryEvent = { readonly deliveries: number } & (
@@ -32,6 +30,7 @@ export interface Delivered {
 
 export interface FailedDelivery {
   readonly id: string
+  readonly message: unknown
   readonly deliveries: number
   /** The failures before this delivery. */
   readonly failures: number
@@ -57,41 +56,25 @@ export const maxBackoffMillis = 60_000
 export const defaultBackoffMillis = (failures: number): number => Math.min(maxBackoffMillis, 100 * 2 ** (failures - 1))
 
 export class MessageRetries {
-  private readonly label: string
-  private readonly retry: Schedule.Schedule<unknown> | undefined
-  private last: (Steps & { readonly id: string }) | undefined
+  private readonly retries: WorkerRetries | undefined
 
-  constructor(label: string, retry: Schedule.Schedule<unknown> | undefined) {
-    this.label = label
-    this.retry = retry
+  constructor(label: string, retry: AnyPolicy["retry"]) {
+    this.retries = retry && new WorkerRetries(label, retry, 1)
   }
 
-  after(failed: FailedDelivery, cause: Cause.Cause<unknown>): Effect.Effect<DeliveryEvent> {
-    const [{ deliveries }, failures, error] = [failed, failed.failures + 1, errorOf(cause)]
-    return Effect.map(this.backoffMillis(failed, failures, Cause.squash(cause)), (millis) =>
-      millis === undefined
-        ? { _tag: "Dead", deliveries, error }
-        : // JSON has no infinity.
-          { _tag: "Failed", deliveries, failures, error, backoffMillis: Math.min(millis, Number.MAX_SAFE_INTEGER) }
-    )
-  }
-
-  /** Returns `undefined` if the schedule has ended. A schedule that throws makes no dead letter. */
-  private backoffMillis({ firstFailed, id }: FailedDelivery, failures: number, error: unknown) {
-    const { last, retry } = this
-    const byDefault = Effect.succeed(defaultBackoffMillis(failures))
-    if (retry === undefined) return byDefault
-    const continues = last?.id === id && last.failures < failures && last.backoff !== undefined
-    const message = `${this.label}: the retry schedule of a worker failed. The default backoff applies`
+  /** A schedule that fails makes no dead letter. */
+  after(failed: FailedDelivery, cause: Cause.Cause<unknown>): Effect.Effect<DeliveryEvent, never, any> {
+    const { deliveries, firstFailed, id: key, message } = failed
+    const [failures, error] = [failed.failures + 1, errorOf(cause)]
     // A schedule runs by the worker's own clock, as everywhere in Effect. Only the backoff is stored.
-    return Clock.currentTimeMillis.pipe(
-      Effect.flatMap((now) =>
-        stepTo(() => retry, { error, failures, firstFailed: firstFailed ?? now, now }, continues ? last : undefined)
-      ),
-      Effect.map((steps) => (this.last = { ...steps, id }).backoff),
-      Effect.catchDefect((defect) =>
-        Effect.andThen(Effect.logError(message, causeWithoutSecrets(Cause.die(defect))), byDefault)
-      )
+    const decided = Effect.flatMap(Clock.currentTimeMillis, (now) => {
+      const failure = { key, cause, isTyped: true, failures, firstFailed: firstFailed ?? now, now }
+      return this.retries?.decide({ ...failure, value: message }) ?? Effect.undefined
+    })
+    return Effect.map(decided, (next = defaultBackoffMillis(failures)) =>
+      next === "dead"
+        ? { _tag: "Dead", deliveries, error }
+        : { _tag: "Failed", deliveries, failures, error, backoffMillis: Math.min(next, Number.MAX_SAFE_INTEGER) }
     )
   }
 }

@@ -120,19 +120,22 @@ export class SubscriptionCells {
     tx.set(this.cursorKey(subscription), cursorValue(next.cursor))
   }
 
-  /** Stores an event of a message's delivery. Does nothing if the subscription has moved since, or was removed. */
-  record(subscription: string, cursorAt: () => Cursor, event: DeliveryEvent): Call<void> {
+  /** Stores an event of a message's delivery. Returns `false` if the subscription has moved since, or was removed. */
+  record(subscription: string, cursorAt: () => Cursor, event: DeliveryEvent): Call<boolean> {
     return this.base.operation("process.record", (tx) => {
       const [backlog, cursor, { deliveries }] = [this.backlog(subscription), cursorAt(), event]
       tx.prefetch([this.cursorKey(subscription), backlog.key], [])
-      if (tx.get(this.cursorKey(subscription)) === undefined) return
+      if (tx.get(this.cursorKey(subscription)) === undefined) return false
       const next = backlog.letterAt(tx, cursor) ?? this.nextMessage(tx, subscription)
-      if (next?.cursor !== cursor) return
+      if (next?.cursor !== cursor) return false
       const before = backlog.countOf(tx, next)
       // A lower count is from a `seek`. With a higher one, this is a late copy of a call that was repeated.
-      if (![deliveries - 1, deliveries].includes(before?.deliveries ?? 0)) return
+      if (![deliveries - 1, deliveries].includes(before?.deliveries ?? 0)) return false
       this.checkNotDropped(tx)
-      if (event._tag === "Dead") return this.bury(tx, subscription, next, event)
+      if (event._tag === "Dead") {
+        this.bury(tx, subscription, next, event)
+        return true
+      }
       backlog.setCount(tx, next.slot, {
         ...before,
         cursor,
@@ -146,6 +149,7 @@ export class SubscriptionCells {
           dueMillis: tx.nowMillis() + event.backoffMillis
         })
       })
+      return true
     })
   }
 

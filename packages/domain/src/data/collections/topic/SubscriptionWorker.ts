@@ -18,8 +18,7 @@ import * as Context from "effect/Context"
 import * as Data from "effect/Data"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Schedule from "effect/Schedule"
-import { invalidInput, isOutage } from "../../../backend/errors.ts"
+import { isOutage } from "../../../backend/errors.ts"
 import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
 import type { Outages } from "../../../backend/Outages.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
@@ -34,6 +33,7 @@ import { crashMessage, isCulprit } from "../../leases/crashes.ts"
 import { type GraceOptions, retryUnreadableMillis } from "../../leases/leasedRuns.ts"
 import { logOnFailure } from "../../leases/workerLifecycle.ts"
 import type { SlotLeases } from "../../leases/SlotLeases.ts"
+import { type AnyPolicy, type Bury, policyOptionNames, runOnDead } from "../../leases/WorkerPolicy.ts"
 import type { ItemWorker } from "../../leases/workerSlots.ts"
 import { idOf, noMessage } from "./messageIds.ts"
 import {
@@ -59,9 +59,7 @@ export interface Next<M> {
   readonly delivered: Delivered | undefined
 }
 
-export interface SubscriptionOptions extends GraceOptions {
-  readonly retry?: Schedule.Schedule<unknown> | undefined
-}
+export type SubscriptionOptions = GraceOptions & AnyPolicy
 
 /** A subscription, in a store or behind a server. */
 interface Source<M> {
@@ -72,6 +70,8 @@ interface Source<M> {
   readonly nextId: (known?: string) => Call<string>
   /** As `SubscriptionCells.record`. It waits through outages. */
   readonly record: (position: Stamp, event: DeliveryEvent) => Call<unknown>
+  /** Records a `Dead` event together with `onDead`. A client can't. */
+  readonly bury?: (position: Stamp, event: DeliveryEvent) => Bury
   /** Fails with a `LockError` if the lock is lost. */
   readonly withLock: <A>(self: Call<A>) => Effect.Effect<A, unknown, any>
   readonly outages: Outages
@@ -80,7 +80,7 @@ interface Source<M> {
   readonly isClosing: () => boolean
 }
 
-export interface HeldMessage<M> extends Next<M>, FailedDelivery {
+export interface HeldMessage<M> extends Next<M>, Omit<FailedDelivery, "message"> {
   readonly session: HolderSession
 }
 
@@ -155,17 +155,12 @@ export class SubscriptionWorker<M extends Positioned> {
         return Effect.void
       }
     }
-    const { grace, retry } = this.options ?? {}
-    const known = Effect.andThen(
-      requireKnownOptions("The worker of a subscription", this.options, { grace: true, retry: true }),
-      retry === undefined || Schedule.isSchedule(retry)
-        ? Effect.void
-        : Effect.fail(invalidInput("The `retry` of a subscription's worker must be a Schedule, not a function"))
-    )
+    const names = { grace: true, ...policyOptionNames }
+    const known = requireKnownOptions("The worker of a subscription", this.options, names)
     return Effect.andThen(
       logOnFailure(this.source.label, known),
       runSlots(leases, {
-        options: { grace },
+        options: { grace: this.options?.grace },
         definition,
         describe: ({ deliveries, id }) => ({ label: `message ${id}`, deliveries }),
         around: (slot) => Effect.forever(this.source.outages.retry(this.whileActive(slot), isOutage))
@@ -205,10 +200,20 @@ export class SubscriptionWorker<M extends Positioned> {
     let decided: DeliveryEvent | undefined
     const settle = Effect.flatMap(
       Effect.suspend(() => (decided ? Effect.succeed(decided) : this.retries.after(held, cause))),
-      (event) => this.source.record(held.message.position, (decided = event))
+      (event) => this.record(held.message, (decided = event))
     )
     this.unsettled = { session: held.session, settle }
     this.failed = held
+  }
+
+  /** Stores the end of a failed delivery, and runs `onDead` if that makes a dead letter. */
+  private record(message: M, event: DeliveryEvent): Call<unknown> {
+    const [{ bury, label, record }, { position }, onDead] = [this.source, message, this.options?.onDead]
+    if (event._tag !== "Dead" || onDead === undefined) return record(position, event)
+    const call = () => onDead(message, { deliveries: event.deliveries, failure: event.error })
+    return Effect.flatMap(runOnDead(`${label}: message ${idOf(position)}`, call, bury?.(position, event)), (isStored) =>
+      isStored ? Effect.void : record(position, event)
+    )
   }
 
   /** Stores the end of the delivery that has ended during a stop. The stop does not wait for a store that is down. */
@@ -244,7 +249,7 @@ export class SubscriptionWorker<M extends Positioned> {
         // The schedule needs that time by the worker's own clock.
         const firstFailed = failures === 0 ? undefined : (yield* Clock.currentTimeMillis) - failingMillis
         if (hasSchedule && isCulprit(deliveries - failures, suspects ?? 1))
-          yield* source.record(message.position, { _tag: "Dead", deliveries, error: crashMessage })
+          yield* this.record(message, { _tag: "Dead", deliveries, error: crashMessage })
         // A `seek` to the same message ends a backoff too, but wakes no worker.
         else if ((hasSchedule || suspects !== undefined) && waitMillis > 0)
           yield* this.backOff(id, Math.min(waitMillis, maxBackoffMillis))

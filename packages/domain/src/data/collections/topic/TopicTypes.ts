@@ -1,13 +1,14 @@
 /** The public types of `DTopic`, with the documentation of each method. */
 import type * as Duration from "effect/Duration"
 import type * as Effect from "effect/Effect"
-import type * as Schedule from "effect/Schedule"
 import type * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import type * as Types from "effect/Types"
 import type { SchemaHint } from "../../../backend/input/hints.ts"
 import type { NoPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
+import type { WorkerPolicy } from "../../leases/WorkerPolicy.ts"
 import type { Undelivered } from "../../leases/Undelivered.ts"
 import type { Stamp } from "../../../core/keys/Key.ts"
 import type { Store } from "../../../stm/store/Store.ts"
@@ -74,8 +75,8 @@ export interface Subscription<out A, out R = Store> {
    *
    * If the handler fails, the worker logs that and retries the message, while later messages wait. By default it never
    * gives up, and its backoff doubles from 100 ms to a minute. With `retry`, that Schedule gets each error and gives the
-   * backoffs. When it ends, the message becomes a dead letter, and the next one follows. A worker that can't decode a
-   * message lets the others try.
+   * backoffs. When it ends, the message becomes a dead letter, `onDead` runs, and the next one follows. A worker that
+   * can't decode a message lets the others try.
    *
    * `deliveries` is 1 the first time, and continues in the next worker. A crash counts, and a graceful stop does not.
    * The Schedule gets no crashes. With `retry`, a message is a dead letter after ten of them.
@@ -106,10 +107,14 @@ export interface Subscription<out A, out R = Store> {
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly worker: <B, E, R2>(
+  readonly worker: <B, E, R2, R3 = never, R4 = never, R5 = never>(
     handler: (message: Message<A>, delivery: { readonly deliveries: number }) => Effect.Effect<B, E, R2> & NoPromise<B>,
-    options?: { readonly grace?: Duration.Input | undefined; readonly retry?: Schedule.Schedule<unknown> | undefined }
-  ) => Effect.Effect<never, StoreError, R | Exclude<R2, Scope.Scope>>
+    options?: { readonly grace?: Duration.Input | undefined } & WorkerPolicy<Message<A>, E, R3, R4, R5>
+  ) => Effect.Effect<
+    never,
+    StoreError,
+    R | Exclude<R2, Scope.Scope> | Types.NoInfer<R3 | R4 | Exclude<R5, Transaction>>
+  >
   /**
    * Returns up to `limit` (default: 256) dead letters, oldest first. The `retry` of a worker has given up on these
    * messages. They are copies, and never expire. For the next page, pass the last stamp as `after`.

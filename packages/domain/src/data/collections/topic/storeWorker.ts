@@ -6,7 +6,7 @@ import { topicTreePrefix } from "../../../core/locks/CoordinationCells.ts"
 import { retryEachTransaction } from "../../../stm/context/outageRetries.ts"
 import { storeIn } from "../../../stm/engine/StoreKey.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
-import { runStoreWorker } from "../../leases/runStoreWorker.ts"
+import { buryIn, runStoreWorker } from "../../leases/runStoreWorker.ts"
 import * as StoreLock from "../../locks/StoreLock.ts"
 import type { Collection } from "../base/Collection.ts"
 import { labelOf } from "./messageIds.ts"
@@ -17,7 +17,7 @@ import { type HeldMessage, type Next, type SubscriptionOptions, SubscriptionWork
 interface Reader<M> {
   readonly name: string
   readonly next: Effect.Effect<Next<M>, StoreError, any>
-  readonly record: (position: Stamp, event: DeliveryEvent) => Effect.Effect<void, StoreError, any>
+  readonly record: (position: Stamp, event: DeliveryEvent) => Effect.Effect<boolean, StoreError, any>
 }
 
 export const storeWorker = <M extends { readonly position: Stamp }>(
@@ -36,6 +36,7 @@ export const storeWorker = <M extends { readonly position: Stamp }>(
         label,
         next,
         record: (position, event) => retryEachTransaction(store, record(position, event)),
+        bury: (position, event) => buryIn(base, record(position, event)),
         nextId: (known) => retryEachTransaction(store, cells.nextId(name, known)),
         withLock: StoreLock.make(topicTreePrefix + base.name, { store }).write([name]).withLock,
         outages: engine.outages,

@@ -5,7 +5,7 @@
 import * as Schema from "effect/Schema"
 import * as Description from "../../../data/collections/base/Description.ts"
 import * as JsonCodec from "../../../data/schema/json/JsonCodec.ts"
-import type { Decision } from "../worker/decisions.ts"
+import type { Decision } from "../../../data/leases/Decided.ts"
 
 /** A thread runs one job at a time. It gets a `Reply` for each of its calls. */
 export type ToThread =

@@ -19,7 +19,7 @@ export interface BatchOptions {
   readonly grace?: Duration.Input | undefined
 }
 
-/** Gets at least one job, and returns an `Exit` for each, in the same order. `Run` is the type of a job's run. */
-export type BatchHandler<A, B, Run, E, R> = (
+/** Gets at least one job, and returns an `Exit` for each, in the same order. `Run` is a job's run, `E2` its error. */
+export type BatchHandler<A, B, Run, E, R, E2 = unknown> = (
   jobs: ReadonlyArray<{ readonly value: A; readonly run: Run }>
-) => Effect.Effect<ReadonlyArray<Exit.Exit<B, unknown>>, E, R> & NoPromise<B>
+) => Effect.Effect<ReadonlyArray<Exit.Exit<B, E2>>, E, R> & NoPromise<B>

@@ -9,9 +9,12 @@ import type * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
 import type * as Stream from "effect/Stream"
+import type * as Types from "effect/Types"
 import type { NoPromise } from "../../../backend/input/promises.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { LeaseLost } from "../../../data/leases/LeaseLost.ts"
+import type { WorkerPolicy } from "../../../data/leases/WorkerPolicy.ts"
+import type { Transaction } from "../../../stm/kernel/Transaction.ts"
 import type { WorkerOptions } from "../../../data/leases/workerLifecycle.ts"
 import type { Gap, Options as ChangesOptions } from "../../../data/collections/base/Changes.ts"
 import type { Store } from "../../../stm/store/Store.ts"
@@ -169,6 +172,17 @@ export class JobTimedOut extends Schema.TaggedError<JobTimedOut>()("JobTimedOut"
   /** The `timeout` that applied to this attempt. */
   timeoutMillis: Schema.Number
 }) {}
+
+/** The options `retry` and `onDead` of a worker of jobs. */
+export type JobPolicy<A, E, R1, R2, R3> = WorkerPolicy<
+  A,
+  E,
+  R1,
+  R2,
+  R3,
+  { readonly id: string; readonly name: string | undefined },
+  { readonly id: string; readonly name?: string; readonly attempts: number; readonly failure: string }
+>
 
 /** Keeps `jobs.process(other.add)` from compiling. The new job would take the ID of the run that is passed to it. */
 type NoRun = { readonly attempts?: never }
@@ -478,10 +492,14 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * await program.pipe(Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly worker: <E, R2, B2 extends B = B>(
+  readonly worker: <E, R2, B2 extends B = B, R3 = never, R4 = never, R5 = never>(
     handler: (value: A, run: Run<B, R, C>) => Effect.Effect<B2, E, R2> & NoPromise<B2>,
-    options?: WorkerOptions
-  ) => Effect.Effect<never, StoreError, R | Exclude<R2, Scope.Scope>>
+    options?: WorkerOptions & JobPolicy<A, E, R3, R4, R5>
+  ) => Effect.Effect<
+    never,
+    StoreError,
+    R | Exclude<R2, Scope.Scope> | Types.NoInfer<R3 | R4 | Exclude<R5, Transaction>>
+  >
   /**
    * Like `worker`, but calls the handler with up to `size` jobs. The handler returns an `Exit` for each, in the same
    * order. If the call fails, or returns a different number of outcomes, each of its jobs has failed.
@@ -493,10 +511,14 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * - Conflicts: as `worker`.
    * - Cost: as `worker`. One commit takes or completes up to 128 jobs, and each failure has a commit of its own.
    */
-  readonly batchWorker: <E, R2, B2 extends B = B>(
-    handler: BatchHandler<A, B2, Run<B, R, C>, E, R2>,
-    options: BatchOptions
-  ) => Effect.Effect<never, StoreError, R | Exclude<R2, Scope.Scope>>
+  readonly batchWorker: <E, R2, B2 extends B = B, E2 = unknown, R3 = never, R4 = never, R5 = never>(
+    handler: BatchHandler<A, B2, Run<B, R, C>, E, R2, E2>,
+    options: BatchOptions & JobPolicy<A, E | E2, R3, R4, R5>
+  ) => Effect.Effect<
+    never,
+    StoreError,
+    R | Exclude<R2, Scope.Scope> | Types.NoInfer<R3 | R4 | Exclude<R5, Transaction>>
+  >
   /**
    * Waits for one job, and runs it. Returns the handler's result once the store has confirmed the end of the run.
    *

@@ -9,10 +9,11 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as Schedule from "effect/Schedule"
+import { type Decision, decisionIn } from "../../../data/leases/Decided.ts"
 import { RemoteFailure } from "../../../data/leases/describeCause.ts"
 import { type Failure, type Steps, stepTo } from "../../../data/leases/scheduleSteps.ts"
 import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
-import { type Attempt, type Decision, decisionIn } from "./decisions.ts"
+import type { Attempt } from "./decisions.ts"
 
 /**
  * The default: the backoff doubles from one second to one hour. After 35 backoffs, which take a day, the job is dead.
@@ -46,7 +47,7 @@ export interface Job<A> {
 }
 
 /** One failure of a job. */
-type Failed<A> = Job<A> & Attempt & Failure
+type Failed<A> = Job<A> & Attempt & Failure & { readonly firstFailed: number }
 
 /** The state of a job's schedule after its latest step. */
 type Stepped = Steps & Pick<Attempt, "run" | "series">
@@ -58,7 +59,9 @@ const scheduleOf = <A>(retry: Retry<A>, { id, name, value }: Failed<A>): Schedul
 
 /** Advances a job's schedule to its latest failure, from the state `last` or from the beginning. */
 const advance = <A>(retry: Retry<A>, failed: Failed<A>, last?: Stepped): Effect.Effect<Stepped> =>
-  stepTo(() => scheduleOf(retry, failed), failed, last).pipe(
+  Effect.suspend(() =>
+    stepTo(last ?? { schedule: scheduleOf(retry, failed), firstFailed: failed.firstFailed }, failed)
+  ).pipe(
     Effect.map((steps) => ({ ...steps, run: failed.run, series: failed.series })),
     Effect.catchDefect((defect) => byDefault(failed, Cause.die(defect)))
   )

@@ -29,6 +29,7 @@ import { type HolderSession, HolderSessions } from "../../../stm/client/cutOff.t
 import type { BatchHandler, BatchOptions } from "../types/BatchTypes.ts"
 import { logOnFailure, workerOptionNames } from "../../../data/leases/workerLifecycle.ts"
 import type { RunObserver } from "./observeRun.ts"
+import { type AnyPolicy, policyOptionNames } from "../../../data/leases/WorkerPolicy.ts"
 import { WorkerStopping } from "./runWorker.ts"
 import { SharedPermits } from "./SharedPermits.ts"
 import { withTimeLimit } from "./timeLimit.ts"
@@ -117,9 +118,10 @@ export class Batches<A, B, Run extends NamedAttempt> {
       observer: RunObserver,
       definition: Definition,
       handler: BatchHandler<A, B, Run, unknown, any>,
-      options: BatchOptions
+      options: BatchOptions & AnyPolicy
     ) {
-      yield* requireKnownOptions("A batch worker", options, { ...workerOptionNames, size: true, wait: true })
+      const names = { ...workerOptionNames, ...policyOptionNames, size: true, wait: true }
+      yield* requireKnownOptions("A batch worker", options, names)
       const { concurrency = 1, size, wait = 0 } = options
       const counts = yield* Effect.try({
         try: () => ({

@@ -1,5 +1,5 @@
 /**
- * Runs the option `onDead` of a queue for each *death*: the stored note that a job has become dead
+ * Runs the option `onDead` of a queue or a worker for each *death*: the stored note that a job has become dead
  * (`stored/states/OnDeadQueue.ts`). The *scheduler* normally does this: the one worker that does the queue's scheduled
  * maintenance (`Scheduler.ts`).
  *
@@ -23,6 +23,7 @@ import { outsideTransactions } from "../../../stm/context/outsideTransactions.ts
 import { retryWhole } from "../../../stm/context/outageRetries.ts"
 import { transactWith } from "../../../stm/Tx.ts"
 import type { Death, OnDeadQueue } from "../stored/states/OnDeadQueue.ts"
+import { onDeadMillis } from "../../../data/leases/WorkerPolicy.ts"
 import { tracked } from "../../../data/leases/LocalWork.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
@@ -33,14 +34,11 @@ export type DeathHandler<A, R> = (value: A, job: Death["job"]) => Effect.Effect<
 /** The maximum number of deaths in one step. */
 const maxDeaths = 16
 
-/** A handler that hangs would hold up all later deaths. So it counts as failed after this many milliseconds. */
-const timeoutMillis = 10_000
-
 /** How long `process` waits for `onDead` to handle earlier deaths, before it takes a job anyway. In milliseconds. */
 const beforeTakeMillis = 2_000
 
 /** The backoff doubles from one second to one hour. */
-const backoffMillis = (failures: number): number => Math.min(3_600_000, 1_000 * 2 ** failures)
+export const backoffMillis = (failures: number): number => Math.min(3_600_000, 1_000 * 2 ** failures)
 
 /** How often a worker that is not the scheduler looks for deaths, in milliseconds. */
 const standByMillis = 60_000
@@ -79,6 +77,15 @@ export const removeUnwanted = (
   const warning = (count: number) =>
     `Job queue ${JSON.stringify(base.name)} had an \`onDead\`, which has not run for a week. It will not run for ${count} dead jobs. If you still need it, give it to all workers`
   return Effect.flatMap(remove, (count) => (count === 0 ? Effect.void : Effect.logWarning(warning(count))))
+}
+
+/** Waits until a death is due, and returns it. Returns `undefined` while deaths are not recorded. */
+export const awaitDeath = (tx: TxView, queue: OnDeadQueue): Death | undefined => {
+  if (tx.get(queue.wanted) === undefined) return undefined
+  const [first] = queue.first(tx, 1)
+  if (first !== undefined && first.dueMillis <= tx.nowMillis()) return first
+  if (first !== undefined) tx.wakeAt(first.dueMillis)
+  throw retry
 }
 
 export class OnDead<A> {
@@ -133,13 +140,7 @@ export class OnDead<A> {
 
   /** Handles each death when it is due. */
   get run(): Effect.Effect<never, StoreError, any> {
-    const wait = this.base.operation("deaths", (tx) => {
-      if (tx.get(this.queue.wanted) === undefined) return
-      const [first] = this.queue.first(tx, 1)
-      if (first !== undefined && first.dueMillis <= tx.nowMillis()) return
-      if (first !== undefined) tx.wakeAt(first.dueMillis)
-      throw retry
-    })
+    const wait = this.base.operation("deaths", (tx) => awaitDeath(tx, this.queue))
     return Effect.forever(Effect.andThen(wait, this.step))
   }
 
@@ -194,7 +195,7 @@ export class OnDead<A> {
             (cause) => Effect.failCause(withFramesOf(cause, Cause.die(Cause.squash(cause))))
           )
     )
-    const options = { store: base.store, label: `${base.name}.onDead`, timeout: timeoutMillis }
+    const options = { store: base.store, label: `${base.name}.onDead`, timeout: onDeadMillis }
     const handled = this.definition.around(transactWith(Effect.asVoid(body), options))
     return Effect.annotateLogs(
       Effect.catchCause(handled, (cause) => this.backOff(death, cause)),
