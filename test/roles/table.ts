@@ -56,7 +56,7 @@ const typed: Rows = {
     read: `controls groupCounts check checkpoint untilContested schedules awaitResult get list failures events
       oldestAgeMillis counts childrenOf`,
     write: `pause resume hold setLimits lease park end acknowledge complete progress postpone recheck saveCheckpoint
-      cancellations schedule rest add addMany change repeat declare bulk cancel remove retry`
+      cancellations schedule rest add addMany change repeat declare bulk cancel remove retry noteDeaths claimDeath`
   },
   topic: {
     read: "messages next nextId subscriptions values deadLetters",
