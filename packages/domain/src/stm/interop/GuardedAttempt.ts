@@ -11,8 +11,13 @@ import type { AnyFiber } from "./fibers.ts"
 export interface GuardedAttempt {
   readonly label: string | undefined
   readonly store: object
-  readonly transaction: { readonly fiber: AnyFiber }
+  readonly transaction: {
+    readonly fiber: AnyFiber
+    readonly options: { readonly external?: object | undefined }
+    readonly guard: { readonly beforeSpan: (fiber: AnyFiber) => void }
+  }
   readonly root: GuardedAttempt
+  readonly active: boolean
   /** Whether the attempt, or one around it, can't commit any more. */
   readonly isAborted: boolean
   /** Records that a fiber asks to wait for a change. */

@@ -59,3 +59,17 @@ export class WaitInRace extends Error {
     this.name = "WaitInRace"
   }
 }
+
+/** A statement of Effect's `SqlClient` would have written inside a plain transaction. Neither has written anything. */
+export class SqlWriteInTransaction extends Error {
+  readonly _tag = "SqlWriteInTransaction"
+  constructor(label: string | undefined, statement: string) {
+    super(
+      `${nameOf(label)} runs a SQL statement that writes (${statement}). Each attempt would repeat it, and a rollback would not undo it. ` +
+        "The statement was not sent, and the transaction wrote nothing. " +
+        "To commit both together, use PostgresTx.transact: in place of Tx.transact, as a server function's option `transact`, or as a step's WeftWorkflow.Transact. " +
+        "If the statement may be repeated and may outlast a rollback, wrap it in Tx.outside."
+    )
+    this.name = "SqlWriteInTransaction"
+  }
+}

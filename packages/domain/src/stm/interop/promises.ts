@@ -11,6 +11,7 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import * as Fiber from "effect/Fiber"
 import * as Tracer from "effect/Tracer"
 import { sharedByCopies } from "../../backend/copies.ts"
 import { callInRegion, endRegion, inheritedLocks, type Region } from "./asyncContext.ts"
@@ -67,7 +68,11 @@ export const observingPromises = (inner: Tracer.Tracer, observe: Observer): Trac
     return next
   }
   return {
-    span: (options) => inner.span(options),
+    span: (options) => {
+      const fiber = Fiber.getCurrent()
+      if (fiber !== undefined) attemptAround(fiber)?.transaction.guard.beforeSpan(fiber)
+      return inner.span(options)
+    },
     context:
       inner.context === undefined
         ? evaluateObserved

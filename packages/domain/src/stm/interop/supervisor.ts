@@ -12,6 +12,7 @@ import { attemptAround } from "./GuardedAttempt.ts"
 import { followingPromises } from "./promises.ts"
 import { followRaces, racesOf } from "./races.ts"
 import { inheritWork, noteBlocked, noteResumed, refusingTxRefs } from "./sharedWork.ts"
+import { refusingSqlWrites } from "./sqlWrites.ts"
 
 const supervisor = sharedByCopies("supervisor", (): Supervisor.Supervisor => ({
   onStart(fiber, parent) {
@@ -47,6 +48,7 @@ const combinedWith = (other: Supervisor.Supervisor | undefined): Supervisor.Supe
 /** Adds the guards to the context of a fiber that begins a transaction. */
 export const withGuards = (context: Context.Context<never>, fiber: AnyFiber): Context.Context<never> =>
   followingPromises(context, fiber).pipe(
+    refusingSqlWrites,
     Context.add(Supervisor.Supervisor, combinedWith(fiber.cache.supervisor)),
     Context.add(Effect.Transaction, refusingTxRefs)
   )

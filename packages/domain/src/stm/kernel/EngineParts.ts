@@ -132,6 +132,8 @@ export interface Guard {
   refuseRead(fiber: AnyFiber, attempt: Attempt): Effect.Effect<never> | undefined
   /** Returns an error if a fiber must not make the write that it has just made. */
   refuseWrite(fiber: AnyFiber, attempt: Attempt): StoreError | undefined
+  /** Called when a fiber of the body begins a span. */
+  beforeSpan(fiber: AnyFiber): void
   /** Whether the scheduler may pause a fiber within its next few steps. */
   isPauseNear(fiber: AnyFiber): boolean
   /** Takes that pause now, so that `next` has none. */

@@ -9,6 +9,7 @@ import { invalidInput } from "../../backend/errors.ts"
 import { isInEffectTx, writeInEffectTx } from "../interop/effectTx.ts"
 import { isInPromiseOfBody, refuseEscapedWrite } from "../interop/promisesInBody.ts"
 import { IsOutside, refuseSharedWork } from "../interop/sharedWork.ts"
+import { keepRefusingSqlWrites } from "../interop/sqlWrites.ts"
 import { writesData } from "../interop/strayWrites.ts"
 import { supervise, withGuards } from "../interop/supervisor.ts"
 import { afterYield, isPauseNear } from "../interop/withoutYield.ts"
@@ -29,6 +30,7 @@ export const guard: Guard = {
     supervise(fiber)
     fiber.setContext(Context.addUnsafe(engine.lastContexts.ofBody, Transaction.key, attempt))
   },
+  beforeSpan: keepRefusingSqlWrites,
   isPauseNear,
   afterYield,
   refuseUse: refuseSharedWork,
