@@ -9,6 +9,7 @@ import { Store } from "@weft/domain"
 import { Description } from "@weft/domain/internal"
 import { Sim } from "@weft/domain/testing/Sim"
 import { Api } from "../examples/conduit/api.ts"
+import { authenticate, newToken } from "../examples/conduit/auth.ts"
 import * as Data from "../examples/conduit/data.ts"
 import { feed, listArticles } from "../examples/conduit/lists.ts"
 import { routes } from "../examples/conduit/routes.ts"
@@ -53,6 +54,21 @@ it("users register, log in, and change their account", () =>
     const logIn = (password: string) => visitor.users.logIn({ payload: { user: { ...account("ada"), password } } })
     expect(yield* errorsOf(logIn("a password"))).toEqual({ credentials: ["invalid"] })
     expect((yield* logIn("another one")).user).toMatchObject({ username: "ada", bio: Option.some("Hello") })
+  }).pipe(Effect.provide(server), Effect.runPromise))
+
+it("a new password ends all tokens of its user but the caller's", () =>
+  Effect.gen(function* () {
+    const [visitor, laptop, bob] = [yield* clientOf(""), yield* signUp("ada"), yield* signUp("bob")]
+    const phone = yield* clientOf((yield* visitor.users.logIn({ payload: { user: account("ada") } })).user.token)
+    yield* phone.users.update({ payload: { user: { bio: Option.some("Hello") } } })
+    yield* errorsOf(phone.users.update({ payload: { user: { password: "another one", username: "bob" } } }))
+    expect((yield* laptop.users.get()).user.username).toBe("ada")
+    const checked = yield* authenticate("ada@example.org", "a password")
+    yield* phone.users.update({ payload: { user: { password: "another one" } } })
+    expect(yield* errorsOf(laptop.users.get())).toEqual({ token: ["is missing"] })
+    expect([(yield* phone.users.get()).user.username, (yield* bob.users.get()).user.username]).toEqual(["ada", "bob"])
+    // This login had checked the old password before the change.
+    expect(yield* errorsOf(newToken(checked))).toEqual({ credentials: ["invalid"] })
   }).pipe(Effect.provide(server), Effect.runPromise))
 
 it("articles are listed by each filter, and deleting a user leaves nothing of them", () =>

@@ -22,6 +22,7 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { checkOptions } from "@weft/domain/internal/client"
 import { wholeMillis } from "@weft/domain/internal/durations"
+import { invalidInput } from "@weft/domain/internal/errors"
 import { Caller, endUserOf } from "./auth/Caller.ts"
 import { disconnect } from "./auth/disconnects.ts"
 import type { AnyLogin, Identity, Implementation, Request } from "./auth/identity.ts"
@@ -30,7 +31,7 @@ import { unavailable } from "./auth/sessions/pages.ts"
 import { cannotLogIn, type Links, routesOf } from "./auth/sessions/routes.ts"
 import { SessionCookie } from "./auth/sessions/SessionCookie.ts"
 import { newToken, StoredSessions } from "./auth/sessions/StoredSessions.ts"
-import { isValidEndUser, isValidLoginName } from "./auth/userNames.ts"
+import { isValidEndUser, isValidLoginName, nameOfEndUser } from "./auth/userNames.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
 export type { Identity, Request } from "./auth/identity.ts"
@@ -182,6 +183,16 @@ export interface WithSessions<in out I extends Identity, out R = never> extends 
    * - Cost: one commit.
    */
   readonly logIn: (user: string) => Effect.Effect<HttpServerResponse, never, HttpServerRequest | Store>
+  /**
+   * Ends all sessions, unused links and connections of a user, for example after a new password. It joins your
+   * transaction. To keep the caller logged in, return `logIn(user)` afterwards. `user` is the name that `identity` has.
+   * From a tenant or a named store, it reaches the same stores as `disconnect`, after the commit.
+   *
+   * - Errors: as `disconnect`. `InvalidInput` for the full name that `Permissions.User` shows.
+   * - Conflicts: with the logins and logouts of this user, and with calls of `disconnect`.
+   * - Cost: as `disconnect`, and a read and a write for each session and link of this user.
+   */
+  readonly endSessions: (user: string) => Effect.Effect<void, StoreError, Store>
 }
 
 /** Sessions and links must expire, or they would fill the store. This is 400 days. */
@@ -236,6 +247,17 @@ export const withSessions = <F extends object, R = never>(
         const token = newToken()
         const started = stored.start(token, user, request.cookies[cookie.name])
         return cookie.respond(request, unavailable(cannotLogIn), Effect.as(started, cookie.goHome(request, token)))
-      })
+      }),
+    endSessions: (user) => {
+      // A visitor may have chosen a name that looks like the full name of another user, so it can't stand for both.
+      const removed = Effect.flatMap(stored.removeAllOf(user), (count) =>
+        count === 0 && user.startsWith(nameOfEndUser({ name }, ""))
+          ? invalidInput(
+              `login.endSessions got the full name ${JSON.stringify(user)}. No session was ended. Pass the \`user\` of login.identity`
+            )
+          : Effect.void
+      )
+      return disconnect(login["~login"], user, removed)
+    }
   }
 }

@@ -1,8 +1,9 @@
 /** Passwords and tokens. Hashing is slow, so it runs outside of transactions, which may run several times. */
 import { createHash, randomBytes, scrypt, timingSafeEqual } from "node:crypto"
-import { Effect, Option, Redacted } from "effect"
+import { Effect, Equal, Option, Redacted } from "effect"
 import { HttpServerRequest } from "effect/http"
-import { logins, type UserId, users } from "./data.ts"
+import { Tx } from "@weft/domain"
+import { logins, type User, users } from "./data.ts"
 import { about, Unauthorized } from "./errors.ts"
 
 const derive = (password: string, salt: string) =>
@@ -29,9 +30,12 @@ export const authenticate = Effect.fnUntraced(function* (email: string, password
 
 const digestOf = (token: string) => createHash("sha256").update(token).digest("base64url")
 
-export const newToken = Effect.fnUntraced(function* (userId: UserId) {
+/** Fails if the password has changed since it was checked, because that change could not end this token. */
+export const newToken = Tx.fn("newToken")(function* ({ id, passwordHash }: User) {
+  const isCurrent = Option.exists(yield* users.get(id), (user) => Equal.equals(user.passwordHash, passwordHash))
+  if (!isCurrent) return yield* new Unauthorized(about("credentials", "invalid"))
   const token = randomBytes(24).toString("base64url")
-  yield* logins.set(digestOf(token), { userId })
+  yield* logins.set(digestOf(token), { userId: id })
   return token
 })
 
@@ -50,3 +54,9 @@ export const loggedIn = Effect.filterOrFail(
   (id) => id !== undefined,
   () => new Unauthorized(about("token", "is missing"))
 )
+
+/** Ends all tokens of the caller, except that of the request. Fails if another request has ended that one meanwhile. */
+export const endOtherTokens = Tx.fn("endOtherTokens")(function* () {
+  const [id, own] = [yield* loggedIn, digestOf(yield* token)]
+  for (const digest of yield* logins.by.user.keys({ equals: id })) if (digest !== own) yield* logins.remove(digest)
+})

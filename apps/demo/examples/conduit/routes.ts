@@ -1,7 +1,7 @@
 /** Connects each endpoint with its transaction. */
 import { Effect, Layer, Option, SchemaIssue } from "effect"
 import { HttpApiBuilder, HttpApiMiddleware } from "effect/http-api"
-import { StoreError } from "@weft/domain"
+import { StoreError, Tx } from "@weft/domain"
 import { Api, Validation } from "./api.ts"
 import { createArticle, getArticle, setFavorite, updateArticle } from "./articles.ts"
 import * as Auth from "./auth.ts"
@@ -22,7 +22,7 @@ const asUser = <A, E, R>(work: (id: UserId) => Effect.Effect<A, E, R>) => respon
 
 const asAnyone = <A, E, R>(work: (id: Viewer) => Effect.Effect<A, E, R>) => respond(Effect.flatMap(Auth.viewer, work))
 
-const withNewToken = (user: User) => Effect.map(Auth.newToken(user.id), (token) => ({ user: { ...user, token } }))
+const withNewToken = (user: User) => Effect.map(Auth.newToken(user), (token) => ({ user: { ...user, token } }))
 
 const withToken = (user: User) => Effect.map(Auth.token, (token) => ({ user: { ...user, token } }))
 
@@ -44,13 +44,14 @@ const users = HttpApiBuilder.group(Api, "users", (group) =>
       asUser(
         Effect.fnUntraced(function* (id) {
           const { bio, image, password, ...names } = payload.user
-          const user = yield* updateUser(id, {
+          const update = updateUser(id, {
             ...names,
             ...(password !== undefined && { passwordHash: yield* Auth.hash(password) }),
             ...(bio && { bio: unlessBlank(bio) }),
             ...(image && { image: unlessBlank(image) })
           })
-          return yield* withToken(user)
+          const endTokens = password === undefined ? Effect.void : Auth.endOtherTokens()
+          return yield* withToken(yield* Tx.transact(Effect.andThen(endTokens, update)))
         })
       ),
     delete: () => asUser(deleteUser),

@@ -69,30 +69,33 @@ const append = (user: string): Effect.Effect<void, StoreError, Store> =>
 const isWrongGuess = (error: StoreError): boolean =>
   isDenial(error) || (error.reason._tag === "InvalidInput" && error.reason.code === "NeedsOwnStore")
 
-const stillConnected = (user: string, { message }: StoreError): string =>
-  `login.disconnect has committed, but not in the application's other store. If a server runs only on that, it keeps ${JSON.stringify(user)} connected. Call it there, too. The store said: ${message}`
+const stillConnected = (call: string, user: string, { message }: StoreError): string =>
+  `${call} has committed, but not in the application's other store. If a server runs only on that, it keeps ${JSON.stringify(user)} connected. Call it there, too. The store said: ${message}`
 
 /**
  * Ends a user's connections. Other stores learn of it after the commit, because a client that reconnected earlier would
- * still find its session.
+ * still find its session. `endSessions` runs in each of these stores, in the same transaction.
  */
 export const disconnect = Effect.fnUntraced(function* (
   login: Implementation<unknown>,
-  name: string
+  name: string,
+  endSessions?: Effect.Effect<void, StoreError, Store>
 ): Effect.fn.Return<void, StoreError, Store> {
   const user = nameOfEndUser(login, name)
-  yield* onlyOnOwnStore("login.disconnect")
-  yield* append(user)
+  const call = endSessions === undefined ? "login.disconnect" : "login.endSessions"
+  const end = endSessions === undefined ? append(user) : Tx.transact(Effect.andThen(endSessions, append(user)))
+  yield* onlyOnOwnStore(call)
+  yield* end
   const { isGuess, stores } = yield* otherStoresOf(login)
   const copies = stores.map((store) =>
     Effect.catchIf(
-      Effect.provideService(append(user), Store, store),
+      Effect.provideService(end, Store, store),
       (error: StoreError) => isGuess && isWrongGuess(error),
-      (error) => Effect.logWarning(stillConnected(user, error))
+      (error) => Effect.logWarning(stillConnected(call, user, error))
     )
   )
   const isInTransaction = yield* Effect.withFiber((fiber) => Effect.succeed(attemptOf(fiber) !== undefined))
-  const report = (error: StoreError) => Effect.logError(stillConnected(user, error))
+  const report = (error: StoreError) => Effect.logError(stillConnected(call, user, error))
   for (const copy of copies) yield* isInTransaction ? Tx.transact(Tx.onCommit(Effect.catch(copy, report))) : copy
 })
 

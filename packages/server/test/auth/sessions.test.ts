@@ -1,13 +1,15 @@
 /** `Login.withSessions`, through HTTP. `test/billing/login.browser.test.ts` uses it in a browser. */
 import { createServer } from "node:http"
 import * as NodeHttpServer from "@effect/platform-node/NodeHttpServer"
-import { Clock, Context, Effect, Layer, Schedule } from "effect"
-import { HttpRouter, HttpServer } from "effect/http"
+import { Clock, Context, Effect, Layer, Schedule, Schema } from "effect"
+import { HttpRouter, HttpServer, HttpServerRequest } from "effect/http"
 import { NetAddress } from "effect/net"
 import { expect, it } from "vitest"
-import { Store } from "@weft/domain"
+import { DMap, Store, Tx } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { Backend } from "@weft/domain/Backend"
+import { noteServer } from "../../src/auth/loginServers.ts"
+import { disconnectLog } from "../../src/auth/needs.ts"
 import * as Login from "../../src/Login.ts"
 import { hour, skippingClock } from "../support/endUsers.ts"
 import { run } from "../support/served.ts"
@@ -23,6 +25,8 @@ const addresses = [
   "eva@xn--mller-kva.example",
   "rene\u0301@example.com"
 ]
+
+const disconnects = DMap.make(disconnectLog, { key: Schema.Int, value: Schema.String, partitionBy: "local" })
 
 /** Serves a login, whose users are named by their address. */
 const shop = Effect.fnUntraced(function* (options: Partial<Options> = {}) {
@@ -79,7 +83,23 @@ const shop = Effect.fnUntraced(function* (options: Partial<Options> = {}) {
         .filter(({ key }) => /logins\/shop\/.*[\w-]{43}/s.test(key))
         .map(({ cell, key }) => key + Buffer.from(cell.value?.bytes ?? []))
   )
-  return { cells, formFor, identityOf, linkFor, logIn, mailer, mails, openLink, request, skip, url, userOf }
+  const inStore = Effect.provideContext(context)
+  return {
+    cells,
+    inStore,
+    login,
+    formFor,
+    identityOf,
+    linkFor,
+    logIn,
+    mailer,
+    mails,
+    openLink,
+    request,
+    skip,
+    url,
+    userOf
+  }
 })
 
 type Shop = Effect.Success<ReturnType<typeof shop>>
@@ -121,6 +141,48 @@ it("a login ends the browser's previous session, unless it fails", () =>
     const third = yield* request("/password", {}, { cookie: second.cookie })
     const users = yield* Effect.forEach([first, second, third, device], ({ cookie }) => userOf(cookie))
     expect(users).toEqual([undefined, undefined, "carl", "bob@example.com"])
+  }))
+
+it("endSessions ends the sessions and links of one user, who can then log in again", () =>
+  inShop(function* ({ formFor, inStore, logIn, login, request, userOf }) {
+    const browsers = yield* Effect.forEach(["bob", "bob", "ada"], (name) => logIn(`${name}@example.com`))
+    const users = Effect.forEach(browsers, ({ cookie }) => userOf(cookie))
+    const [bobs, adas] = [yield* formFor("bob@example.com"), yield* formFor("ada@example.com")]
+    const end = login.endSessions("bob@example.com")
+    yield* inStore(Effect.flip(Tx.transact(Effect.andThen(end, Effect.fail("rolled back")))))
+    expect(yield* users).toEqual(["bob@example.com", "bob@example.com", "Ada@example.com"])
+    yield* inStore(end)
+    expect(yield* users).toEqual([undefined, undefined, "Ada@example.com"])
+    expect(yield* inStore(disconnects.values())).toEqual(["login/shop:bob@example.com"])
+    expect((yield* request("/login/confirm", bobs)).status).toBe(410)
+    expect((yield* request("/login/confirm", adas)).status).toBe(303)
+    expect(yield* userOf((yield* logIn("bob@example.com")).cookie)).toBe("bob@example.com")
+  }))
+
+it("endSessions refuses a missing or a full name, unless a user has that name", () =>
+  inShop(function* ({ inStore, logIn, login, userOf }) {
+    const { cookie } = yield* logIn("bob@example.com")
+    for (const name of ["login/shop:bob@example.com", undefined as never])
+      expect(yield* inStore(Effect.flip(login.endSessions(name)))).toMatchObject({ reason: { _tag: "InvalidInput" } })
+    const request = HttpServerRequest.fromWeb(new Request("http://localhost/", { method: "POST" }))
+    for (const name of ["login/shop:bob@example.com", "x".repeat(5000)]) {
+      const response = yield* inStore(
+        Effect.provideService(login.logIn(name), HttpServerRequest.HttpServerRequest, request)
+      )
+      expect(response.status).toBe(303)
+    }
+    yield* inStore(Effect.andThen(login.endSessions("login/shop:bob@example.com"), login.endSessions("nobody")))
+    expect(yield* userOf(cookie)).toBe("bob@example.com")
+  }))
+
+it("endSessions in another store reaches the store of the server", () =>
+  inShop(function* ({ inStore, logIn, login, userOf }) {
+    const { cookie } = yield* logIn("bob@example.com")
+    const elsewhere = Effect.provide(Tx.transact(login.endSessions("bob@example.com")), Store.layerMemory, {
+      local: true
+    })
+    yield* Effect.scoped(Effect.andThen(inStore(noteServer(login["~login"])), elsewhere))
+    expect(yield* userOf(cookie)).toBeUndefined()
   }))
 
 it("a form that is posted again ends the session that the browser has got meanwhile", () =>

@@ -10,6 +10,7 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import type { Identity } from "../identity.ts"
+import { isValidEndUser } from "../userNames.ts"
 
 type InStore<A> = Effect.Effect<A, StoreError, Store>
 
@@ -20,8 +21,13 @@ export const isToken = (text: string): boolean => /^[\w-]{43}$/.test(text)
 /** The package's main entry is also bundled for browsers, so this imports no module of Node. */
 const hashOf = (token: string): string => process.getBuiltinModule("node:crypto").hash("sha256", token, "base64url")
 
-const usersByHash = (name: string, timeToLive: number): DMap.DMap<string, string> =>
-  DMap.make(name, { key: Schema.String, value: Schema.String, timeToLive, partitionBy: "local" })
+/** An invalid name can't log in, and may be too long for a key. */
+const indexes = { user: { key: Schema.String, of: (user: string) => (isValidEndUser(user) ? [user] : []) } }
+
+const usersByHash = (name: string, timeToLive: number) =>
+  DMap.indexed(name, { key: Schema.String, value: Schema.String, indexes, timeToLive, partitionBy: "local" })
+
+type UsersByHash = ReturnType<typeof usersByHash>
 
 /**
  * Anybody can ask for a user's link, and each is an email. So a user with this many recent, unused links gets no more.
@@ -31,8 +37,8 @@ const maxUnusedLinks = 5
 const recentMillis = 15 * 60_000
 
 export class StoredSessions {
-  private readonly sessions: DMap.DMap<string, string>
-  private readonly links: DMap.DMap<string, string>
+  private readonly sessions: UsersByHash
+  private readonly links: UsersByHash
   /** The hashes of each user's recent links. */
   private readonly recent: DMap.DMap<string, ReadonlyArray<string>>
   private readonly disconnect: (user: string) => InStore<void>
@@ -63,6 +69,12 @@ export class StoredSessions {
         Option.isSome(user) ? this.disconnect(user.value) : Effect.void
       )
     )
+  }
+
+  /** Removes the sessions of a user, and the unused links, each of which could start one. Returns how many it removed. */
+  removeAllOf(user: string): InStore<number> {
+    const own = { equals: user }
+    return Effect.zipWith(this.sessions.by.user.removeRange(own), this.links.by.user.removeRange(own), (a, b) => a + b)
   }
 
   /** Ends the browser's `previous` session, because no logout could reach it once its cookie is replaced. */
