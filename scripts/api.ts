@@ -13,7 +13,7 @@ import { build } from "./build.ts"
 import { root, sources } from "./files.ts"
 
 /** The most public names of all packages together. Each is a promise, and one more thing to learn. */
-const maxNames = 700
+const maxNames = 701
 
 const guidePages = (): ReadonlyArray<string> =>
   sources().flatMap(({ path, text }) =>

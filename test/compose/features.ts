@@ -1,6 +1,6 @@
 /** The rows of the table in `everywhere.test.ts`: one call of each feature, in an application that is wired as usual. */
 import { Context, Duration, Effect, Layer, Option, Schema, Stream } from "effect"
-import { KeyValueStore, PersistedQueue, Persistence, RateLimiter } from "effect/persistence"
+import { CircuitBreaker, KeyValueStore, PersistedQueue, Persistence, RateLimiter } from "effect/persistence"
 import { SocketServer } from "effect/socket"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import {
@@ -27,6 +27,7 @@ import {
   Store,
   Tx
 } from "@weft/domain"
+import * as WeftCircuitBreaker from "@weft/domain/effect/WeftCircuitBreaker"
 import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
 import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
 import * as WeftPersistence from "@weft/domain/effect/WeftPersistence"
@@ -239,6 +240,14 @@ export const features: ReadonlyArray<Feature> = [
     "commitsAlone",
     consume(1),
     Effect.map(consume(1), ({ remaining }) => 9 - remaining)
+  ),
+  row(
+    "WeftCircuitBreaker",
+    "commitsAlone",
+    CircuitBreaker.CircuitBreaker.use(({ execute }) =>
+      execute(Effect.void, { key: "a", classify: () => CircuitBreaker.failure(), onRejection: "allow" })
+    ),
+    CircuitBreaker.CircuitBreaker.use(({ state }) => Effect.map(state("a"), ({ _tag }) => (_tag === "Open" ? 1 : 0)))
   )
 ]
 
@@ -275,6 +284,10 @@ export const withoutSockets = Layer.mergeAll(
     WeftPersistence.layerBacking(),
     Layer.provide(PersistedQueue.layer, WeftPersistedQueue.layerStore({ grace: 0 })),
     Layer.provide(RateLimiter.layer, WeftRateLimiter.layerStore()),
+    Layer.provide(
+      CircuitBreaker.layer({ tripPolicy: CircuitBreaker.consecutive(1), openDuration: "1 day" }),
+      WeftCircuitBreaker.layerStore()
+    ),
     Layer.effect(
       Repository,
       Effect.map(Store, (store) => ({ add: Effect.provideService(counts.add("service", 1), Store, store) }))

@@ -8,13 +8,14 @@ import { join } from "node:path"
 import { afterAll, describe, expect, it } from "@effect/vitest"
 import { Context, Effect, Layer, Schema, type Scope } from "effect"
 import { Runner, RunnerAddress, RunnerStorage } from "effect/cluster"
-import { KeyValueStore, PersistedQueue, Persistence, RateLimiter } from "effect/persistence"
+import { CircuitBreaker, KeyValueStore, PersistedQueue, Persistence, RateLimiter } from "effect/persistence"
 import { Rpc, RpcClient, RpcGroup, RpcServer } from "effect/rpc"
 import { SocketServer } from "effect/socket"
 import { Activity, Workflow } from "effect/workflow"
 import { Backends, FileBackend } from "@weft/backends"
 import { DCounter, DMap, Migrations, RetryPolicy, Store, Tx } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
+import * as WeftCircuitBreaker from "@weft/domain/effect/WeftCircuitBreaker"
 import * as WeftCluster from "@weft/domain/effect/WeftCluster"
 import * as WeftKeyValueStore from "@weft/domain/effect/WeftKeyValueStore"
 import * as WeftPersistedQueue from "@weft/domain/effect/WeftPersistedQueue"
@@ -108,6 +109,20 @@ const rows = {
       const count = (((yield* store.get("k")) as { count: number } | undefined)?.count ?? 0) + 1
       return yield* Effect.as(store.set("k", { count }, undefined), count)
     })
+  ),
+  "WeftCircuitBreaker.layerStore": row(
+    () =>
+      onStore(
+        Layer.provide(
+          CircuitBreaker.layer({ tripPolicy: CircuitBreaker.consecutive(1), openDuration: 0 }),
+          WeftCircuitBreaker.layerStore()
+        )
+      ),
+    CircuitBreaker.CircuitBreaker.use(({ execute, state }) =>
+      Effect.map(Effect.andThen(Effect.flip(execute(Effect.fail("down"), { key: "k" })), state("k")), (it) =>
+        it._tag === "Open" ? it.consecutiveOpenings : 0
+      )
+    )
   ),
   // `RateLimiter.layer` and `PersistedQueue.layer` are constants of Effect, so a second one needs `Layer.fresh`.
   "WeftRateLimiter.layerStore": row(

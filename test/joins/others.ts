@@ -57,7 +57,7 @@ export const others: Record<string, string> = {
     Sessions.Lease Sessions.Owner SqliteLogStorage.layer StoreError.Reason StoreServer.layer StoreServer.layerMount
     StoreServer.layerRoute StoreServer.layerWith StoreTupleSpace.make Tcp.layerClient Tcp.layerServer
     TcpTransport.make TupleSpace.any TupleSpace.is TupleSpace.where WeftCluster.layer WeftKeyValueStore.layer
-    WeftPersistedQueue.layerStore WeftPersistence.layerBacking WeftRateLimiter.layerStore WeftWorkflow.Transact
+    WeftCircuitBreaker.layerStore WeftPersistedQueue.layerStore WeftPersistence.layerBacking WeftRateLimiter.layerStore WeftWorkflow.Transact
     WeftWorkflow.layer WeftWorkflow.Nondeterministic WeftWorkflow.withOptions WeftWorkflow.withScheduling
     Worker.failures Worker.make Worker.toTuple WorkerRuntimes.processes
     WorkerRuntimes.threads raft.decodeMessage raft.encodeMessage`

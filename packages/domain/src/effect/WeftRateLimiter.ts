@@ -14,28 +14,20 @@
  * Inside a transaction, a call takes its tokens once, however often Weft runs the body. They remain taken if the
  * transaction fails. `Tx.explain` takes none.
  */
-import * as Context from "effect/Context"
 import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
-import { memoize } from "effect/Function"
 import * as Layer from "effect/Layer"
-import * as Option from "effect/Option"
 import * as RateLimiter from "effect/persistence/RateLimiter"
 import * as Schema from "effect/Schema"
 import type { StoreError } from "../backend/StoreError.ts"
 import { checkOptions } from "../backend/input/knownOptions.ts"
 import * as DMap from "../data/collections/map/DMap.ts"
 import * as Rules from "../core/effect/rateLimits.ts"
-import { nowMillisAfter } from "../data/expiry/FutureTimes.ts"
 import { Store } from "../stm/store/Store.ts"
-import { refuseInWorkflow } from "../stm/context/inWorkflow.ts"
-import * as Operation from "../stm/operations/Operation.ts"
-import { outsideContext } from "../stm/context/outsideTransactions.ts"
-import { isExplained, withoutCommit } from "../stm/operations/ownCommits.ts"
-import * as Tx from "../stm/Tx.ts"
 import { FixedWindows } from "./internal/FixedWindows.ts"
 import { shortKey } from "./internal/shortKey.ts"
 import { TakenTokens } from "./internal/TakenTokens.ts"
+import { runnerOn, updateState, withTimestamp } from "./internal/timedStates.ts"
 
 /** Options of `layerStore`. */
 export interface Options {
@@ -62,42 +54,6 @@ const AdaptiveState = Schema.Union([
   })
 ])
 
-/**
- * The Schema of a stored state, with the time at which it was written. That time is by the *limit's clock*. If the
- * clocks of the processes differ, that is the fastest one that has used this limit (`FutureTimes.ts`).
- */
-const withTimestamp = <S extends Schema.Top>(state: S) => Schema.Struct({ state, atMillis: Schema.Number })
-
-type States<S> = DMap.DMap<string, { readonly state: S; readonly atMillis: number }>
-
-/** Changes the state of a key in one transaction. */
-const updateState = <S, A>(
-  states: States<S>,
-  name: string,
-  rule: (before: S | undefined, now: number) => Rules.Step<S, A>
-): Effect.Effect<A, StoreError, Store> =>
-  Effect.flatMap(shortKey(name), (key) =>
-    Tx.transact(
-      Effect.gen(function* () {
-        const before = Option.getOrUndefined(yield* states.get(key))
-        const [storeMillis, atMillis] = yield* Operation.make(
-          Store,
-          "now",
-          (tx) => [tx.nowMillis(), nowMillisAfter(tx, `${states.name}/${key}`, before?.atMillis)] as const
-        )
-        const { result, next } = rule(before?.state, atMillis)
-        if (next === undefined) return result
-        const after = { state: next.state, atMillis }
-        // `untilMillis` is by the limit's clock, which may be ahead of ours. The time to live is counted from our own
-        // time, so that the state expires at `untilMillis`. Otherwise the process with the fastest clock would find it
-        // expired too early.
-        if (next.untilMillis === undefined) yield* states.modify(key, () => after)
-        else yield* states.set(key, after, { timeToLive: Math.ceil(next.untilMillis - storeMillis) })
-        return result
-      })
-    )
-  )
-
 const limiterError = (cause: StoreError) =>
   new RateLimiter.RateLimiterError({ reason: new RateLimiter.RateLimitStoreError({ message: cause.message, cause }) })
 
@@ -123,20 +79,7 @@ export const layerStore = (options: Options = {}): Layer.Layer<RateLimiter.RateL
     Effect.map(Store, (store) => {
       const windows = new FixedWindows(`${name}/windows`)
       const taken = new TakenTokens()
-      // Tokens are taken outside the caller's transaction. If that transaction fails, its external side effects remain,
-      // so its tokens must remain taken.
-      const ownContext = memoize((context: Context.Context<never>) =>
-        Context.add(outsideContext(context), Store, store)
-      )
-      /**
-       * Runs `self` outside the caller's transaction. Under `Tx.explain`, which must take no tokens, it runs `joinable`
-       * without a commit instead. `joinable` does the same as `self`, but can run inside a transaction.
-       */
-      const run = <A>(self: Effect.Effect<A, StoreError, Store>, joinable = () => self) =>
-        Effect.withFiber((fiber) => {
-          const chosen = isExplained(fiber) ? withoutCommit(joinable(), Store) : self
-          return refuseInWorkflow(fiber) ?? Effect.mapError(Effect.updateContext(chosen, ownContext), limiterError)
-        })
+      const run = runnerOn(store, limiterError)
       return RateLimiter.RateLimiterStore.of({
         fixedWindow: ({ key, limit, refillRate, tokens }) => {
           const request = { tokens, limit, refillMillis: Duration.toMillis(refillRate) }
