@@ -25,8 +25,12 @@ export const guard: Guard = {
     const engine = engineIn(attempt)
     // A context with a new supervisor makes Effect recompute the fiber's `cache`. So the engine caches the body's
     // context for the last caller. A `WeakMap` of all callers would cost more than it saves.
-    if (engine.lastContexts?.ofCaller !== context)
-      engine.lastContexts = { ofCaller: context, ofBody: withGuards(withObservedClock(context), fiber) }
+    if (engine.lastContexts?.ofCaller !== context) {
+      // Effect 4.2 copies a context when it gets its ninth added entry, which would slow each transaction of some
+      // callers by two fifths. Replacing an entry copies nothing, so the cached context has one for the attempt.
+      const ofBody = Context.addUnsafe(withGuards(withObservedClock(context), fiber), Transaction.key, undefined)
+      engine.lastContexts = { ofCaller: context, ofBody }
+    }
     supervise(fiber)
     fiber.setContext(Context.addUnsafe(engine.lastContexts.ofBody, Transaction.key, attempt))
   },
