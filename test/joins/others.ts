@@ -3,7 +3,7 @@ export const others: Record<string, string> = {
   "It is refused, as remote.test.ts shows.": `
     Query.live RemoteJobs.batchWorker RemoteJobs.list RemoteJobs.process RemoteJobs.worker RemoteTopic.subscribe`,
   "It goes through an operation that has a row.": `
-    WithSessions.logIn
+    WithSessions.endSessions WithSessions.logIn
     Job.start Login.as Login.disconnect PartitionsClass.all PartitionsClass.merge PartitionsClass.send
     ServerFunction.complete ServerFunction.withRun Worker.start Tenants.names Tenants.wake`,
   "Its subject is the border of a transaction. See the tests in besideEffect and withSql.": `

@@ -493,8 +493,8 @@ onPostgres("PostgresTx", (on) => {
     yield* queue.offerAll(["x", "y", "z"])
     assert.include(yield* Fiber.join(taker), "PostgresTx.transact")
     assert.include(yield* refusal(withTransaction(t.write("a"))), "PostgresTx.transact")
-    yield* refusal(withTransaction(Tx.transact(t.write("a"))))
-    yield* refusal(Tx.transact(withTransaction(t.write("a"))))
+    yield* refusal(withTransaction(Tx.transact(names.set("a", 1))))
+    yield* refusal(Tx.transact(withTransaction(names.set("a", 1))))
     assert.deepStrictEqual(yield* t.written, both())
   })
 
