@@ -1,11 +1,12 @@
 /** Rows like those of `table.ts`, for the option `prefetch` and for all else that turns prefetching off. */
+import { AsyncLocalStorage } from "node:async_hooks"
 import { Effect, Exit } from "effect"
 import { RpcClient } from "effect/rpc"
 import { Store } from "@weft/domain"
 import { LocalWork, localWork } from "../../../packages/domain/src/data/leases/LocalWork.ts"
 import { SharedPermits } from "../../../packages/domain/src/work/jobs/worker/SharedPermits.ts"
-import type { Body } from "./Backlog.ts"
-import { notJobs, onlyItems, onlyJobs, onlyLocalJobs, type Row } from "./rows.ts"
+import { type Body, count } from "./Backlog.ts"
+import { all, notJobs, onlyItems, onlyJobs, onlyLocalJobs, type Row } from "./rows.ts"
 
 interface Off {
   readonly collection?: object
@@ -31,7 +32,51 @@ const off = ({ body, collection = {}, work, worker }: Off, differences: Row["dif
   differences
 })
 
+const tenant = new AsyncLocalStorage<string>()
+
+/** Each handler enters a context before its first wait, and another after it. */
+const ownContext = (options: object): Row => ({
+  *play(backlog) {
+    yield* backlog.put()
+    const seen = new Set<string | undefined>()
+    const enter = (name: string) => Effect.sync(() => tenant.enterWith(name))
+    const handler = (work: unknown) =>
+      backlog.handler(() => {
+        seen.add(tenant.getStore())
+        return Effect.all([enter("before"), Effect.sleep(0.1), enter("after")])
+      }, work)
+    backlog.site.start(({ work }) =>
+      Effect.andThen(Effect.delay(enter("worker"), 1), backlog.site.kind.worker(work, handler(work), options))
+    )
+    yield* backlog.settle()
+    return { seen: [...seen], starts: backlog.starts.length }
+  },
+  expected: { seen: ["worker"], starts: count }
+})
+
 export const options: Record<string, Row> = {
+  "a prefetched handler inherits no async context of the one before": ownContext({}),
+  "nor does one that is not prefetched": ownContext({ prefetch: 0, concurrency: 3 }),
+
+  "a distant worker gives nothing back": {
+    *play(backlog) {
+      yield* backlog.put()
+      backlog.site.storeMillis = 30
+      let [most, returns] = [0, 0]
+      backlog.site.afterCommit = Effect.sync(() => {
+        // Nothing is prefetched before that.
+        if (backlog.starts.length < 16) return
+        const taken = count - backlog.waiting
+        if (taken < most) returns++
+        most = Math.max(most, taken)
+      })
+      backlog.work()
+      yield* backlog.settle(1_000)
+      return { returns, runs: backlog.runs(), hasPrefetched: backlog.starts.some(({ isPrompt }) => isPrompt) }
+    },
+    expected: { returns: 0, runs: all, hasPrefetched: true }
+  },
+
   "nothing is held with `prefetch: 0`": off({ worker: { prefetch: 0 } }),
   "nothing is held for handlers of 6 ms": off({ body: () => Effect.sleep(6) }),
   "nothing is held with `maxActive`": off({ collection: { maxActive: 50 } }, onlyJobs),

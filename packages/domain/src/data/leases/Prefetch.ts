@@ -82,6 +82,9 @@ export class Prefetch<H extends Prefetchable> {
   /** Since `window` was last set: the ends, the sum of the handlers' times, and for how long the worker had work. */
   private sample = { ends: 0, runMillis: 0, busyMillis: 0 }
   private nowMillis = 0
+  /** How long a yield has recently taken. It rises at once, and falls by a quarter with each measurement. */
+  private lagMillis = 0
+  private isMeasuringLag = false
 
   /** Returns `undefined` if the worker must not prefetch. `notify` tells it that there is `surplus`. */
   static make<H extends Prefetchable>(capacity: Capacity, context: Context.Context<never>, notify: () => void) {
@@ -124,6 +127,7 @@ export class Prefetch<H extends Prefetchable> {
     if (mayPrefetch !== true) return this.endStreak()
     const { concurrency, prefetch } = this.capacity
     this.streak++
+    if (this.window === 0) this.measureLag()
     // A sample must span a whole round of the handlers, because they often end together.
     if (++this.sample.ends < Math.max(patience.min, concurrency, this.window)) return
     const { busyMillis, ends, runMillis } = this.sample
@@ -131,7 +135,23 @@ export class Prefetch<H extends Prefetchable> {
     // It grows with the streak, so that a short backlog wastes little.
     const window = Math.floor(Math.min(prefetch, this.streak, (ends * windowMillis) / busyMillis))
     const isWorthIt = this.streak >= this.neededStreak && runMillis / ends < shortMillis && window >= concurrency
-    this.window = isWorthIt ? window : 0
+    // The lag is known only after the first round.
+    const mayOpen = this.window > 0 || (this.lagMillis < shortMillis && this.streak > concurrency)
+    this.window = isWorthIt && mayOpen ? window : 0
+  }
+
+  /**
+   * A process that other work keeps busy gains nothing by prefetching, and can't start its work in time. With twelve
+   * workers in one process, most prefetched work would be given back, and a job would cost three times the bytes.
+   */
+  private measureLag(): void {
+    if (this.isMeasuringLag) return
+    this.isMeasuringLag = true
+    const since = this.nowMillis
+    Effect.runForkWith(this.context)(Effect.yieldNow).addObserver(() => {
+      this.isMeasuringLag = false
+      this.lagMillis = Math.max(monotonicMillis(this.clock) - since, 0.75 * this.lagMillis)
+    })
   }
 
   /** Stops prefetching until a new streak. The work that is held still starts. */
@@ -172,6 +192,19 @@ export class Prefetch<H extends Prefetchable> {
   /** Call this for a response that brings no work to hold. Returns its round trip. */
   noteResponse({ sentMillis }: PrefetchTake): number {
     return (this.lastTakeMillis = this.tick() - sentMillis)
+  }
+
+  /** Call this after an ordinary take. If no round trip were known, the first prefetch would be late on arrival. */
+  noteOwnTake(take: PrefetchTake): void {
+    this.lastTakeMillis = Math.max(this.lastTakeMillis, this.noteResponse(take))
+  }
+
+  /**
+   * Whether held work should start without a yield. A long round trip may be that of a busy process, in which the work
+   * would expire during one turn of the event loop. If it is that of a distant store, a yield gains little.
+   */
+  get isPressing(): boolean {
+    return this.lastTakeMillis > maxHeldMillis
   }
 
   /** Holds the work that a take has got. */

@@ -14,13 +14,15 @@ import type { Prefetcher, SlotLeases } from "./SlotLeases.ts"
 import type { Capacity } from "./workerLifecycle.ts"
 
 /** Returns the slots' own `take`, and a wait until none is in flight. */
-const watchedTakes = <H, B>(leases: SlotLeases<H, B>) => {
+const watchedTakes = <H extends Prefetchable, B>(leases: SlotLeases<H, B>, prefetch: Prefetch<H>) => {
   const isNone = Latch.makeUnsafe(true)
   let count = 0
   const take: SlotLeases<H, B>["take"] = (restore, previous) => {
     count++
     isNone.closeUnsafe()
-    return Effect.onExitPrimitive(leases.take(restore, previous), () => {
+    const sent = prefetch.begin()
+    return Effect.onExitPrimitive(leases.take(restore, previous), (exit) => {
+      if (exit._tag === "Success" && exit.value.mayPrefetch === true) prefetch.noteOwnTake(sent)
       if (--count === 0) isNone.openUnsafe()
     })
   }
@@ -40,7 +42,7 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
   let source: Prefetcher<H> | undefined
   let refilling: Fiber.Fiber<void> | undefined
   let isRefilling = false
-  const own = watchedTakes(leases)
+  const own = watchedTakes(leases, prefetch)
 
   const take = (count: number) => {
     const sent = prefetch.begin()
@@ -60,7 +62,8 @@ export const prefetchingSlots = <H extends Prefetchable, B>(
     for (let step = nextStep(); step !== undefined; step = nextStep()) {
       // The slots wake after the next take has left, so that the store and the handlers work at the same time.
       const sent = yield* Effect.forkChild(step, { startImmediately: true })
-      yield* changed.open
+      if (prefetch.isPressing) changed.openUnsafe()
+      else yield* changed.open
       yield* Fiber.join(sent)
     }
     isRefilling = false

@@ -44,9 +44,20 @@ const state = /* @__PURE__ */ sharedByCopies("asyncContext", () => ({
   regionCount: 0
 }))
 
-const makeStorage = (): Storage | undefined => {
-  const hooks = globalThis.process?.getBuiltinModule?.("node:async_hooks")
-  return hooks && new hooks.AsyncLocalStorage<Inherited>()
+const hooks = /* @__PURE__ */ (() => globalThis.process?.getBuiltinModule?.("node:async_hooks"))()
+
+const makeStorage = (): Storage | undefined => hooks && new hooks.AsyncLocalStorage<Inherited>()
+
+export type RunForkWith = <R>(context: Context.Context<R>) => <A, E>(self: Effect.Effect<A, E, R>) => Fiber.Fiber<A, E>
+
+/**
+ * Returns an `Effect.runForkWith` for handlers. Its fibers start with what each `AsyncLocalStorage` has now, whichever
+ * code starts them. And an `enterWith` before their first wait does not reach that code.
+ */
+export const snapshotForks = (): RunForkWith => {
+  if (hooks === undefined) return Effect.runForkWith
+  const snapshot = new hooks.AsyncResource("weft/Handler")
+  return (context) => (self) => snapshot.runInAsyncScope(() => Effect.runForkWith(context)(self))
 }
 
 /** Returns the list of the code that is running. */

@@ -83,6 +83,35 @@ it("work that must not be prefetched ends a streak", () => {
   expect(streak()).toBe(32)
 })
 
+it("the window stays closed while a yield takes 5 ms, and opens when that is over", async () => {
+  const { pass, prefetch, run, sim } = setUp()
+  const afterYields = async (rounds: number, millis: number) => {
+    for (let round = 0; round < rounds; round++) {
+      // This takes 1 ms, too.
+      run(1)
+      pass(millis - 1)
+      await sim.run(Effect.yieldNow)
+    }
+    return prefetch.window
+  }
+  expect([await afterYields(64, 6), await afterYields(32, 4)]).toEqual([0, 96])
+})
+
+it("one late yield keeps the window closed for a few rounds", async () => {
+  const { pass, prefetch, run, sim } = setUp()
+  for (let round = 0; round < 32; round++) {
+    run(1)
+    pass(round === 29 ? 20 : 0)
+    await sim.run(Effect.yieldNow)
+  }
+  expect(prefetch.window).toBe(0)
+})
+
+it("many handlers need a second round, by which the lag is known", () => {
+  const { run } = setUp({ concurrency: 40 })
+  expect([run(1, 1, 40), run(1, 1, 40)]).toEqual([0, 80])
+})
+
 it("each give-back doubles the streak up to 2,048, and 512 prefetched starts halve it", () => {
   const { hold, prefetch, streak } = setUp()
   const afterGiveBack = () => {

@@ -33,8 +33,8 @@ interface Reserved<A> {
   readonly started: number
   /** The version that the wake key of the session's cancels had at the take. */
   readonly cancels: number
-  /** How many jobs are reserved. `jobs` has fewer if some must not be prefetched. */
-  readonly count: number
+  /** The entries of all reserved jobs. `jobs` has fewer if some must not be prefetched. */
+  readonly entries: ReadonlyArray<Item | Entry>
   readonly jobs: ReadonlyArray<ActiveJob<A>>
 }
 
@@ -50,6 +50,15 @@ export interface PrefetchStep<A> {
 }
 
 const nameOf = (started: number): Key => encodePart("prefetch") + encodePart(started)
+
+/** Adds the keys of the jobs that a step gives back to `keys`, and assumes their cells. */
+const assumeReturned = (tx: TxView, { cancels, returns }: Omit<PrefetchStep<unknown>, "count">, keys: Array<Key>) => {
+  for (const each of cancels?.entries ?? returns ?? []) {
+    const cell = "cell" in each ? each.cell : "entry" in each ? each.entry : undefined
+    keys.push(each.key)
+    if (cell !== undefined) assume(tx, each.key, cell)
+  }
+}
 
 export class JobPrefetch<A> {
   readonly held: Prefetch<ActiveJob<A>>
@@ -81,7 +90,7 @@ export class JobPrefetch<A> {
     const { held, reserved } = this
     if (held.surplus.length > 0) return { count: 0, returns: held.surplus.slice(0, maxPrefetchBatch) }
     if (reserved !== undefined && held.isRevoked(reserved.take)) return { count: 0, cancels: reserved }
-    const count = isBacklog ? held.wanted(reserved?.count) : 0
+    const count = isBacklog ? held.wanted(reserved?.entries.length) : 0
     if (count > 0 || reserved !== undefined) return { count, take: held.begin(), collects: reserved }
     if (completions >= maxPrefetchBatch) return { count }
     // The held jobs soon start or expire, so the completions don't wait for long.
@@ -90,10 +99,7 @@ export class JobPrefetch<A> {
 
   /** Adds the keys that a step reads to `keys`, and assumes their cells. */
   assumeReads(tx: TxView, step: PrefetchStep<A>, session: SessionRef, keys: Array<Key>): void {
-    for (const { entry, key } of step.returns ?? []) {
-      keys.push(key)
-      if (entry !== undefined) assume(tx, key, entry)
-    }
+    assumeReturned(tx, step, keys)
     if (step.take === undefined) return
     const key = this.cells.cancelledRuns.wakeKeyOf(session.id)
     keys.push(key)
@@ -128,7 +134,11 @@ export class JobPrefetch<A> {
       if (stored !== undefined) cells.undoTake(tx, stored)
     }
     if (cancels === undefined) return
-    cells.undoTakes(tx, cancels.session.id, cancels.started)
+    // A search by the time of the take would read the active jobs of all workers.
+    for (const { key } of cancels.entries) {
+      const stored = cells.jobWithKey(tx, key)
+      if (stored !== undefined) cells.undoTake(tx, { ...stored, isUnstarted: true })
+    }
     this.unreserve(tx, cancels.session, cancels.started)
   }
 
@@ -144,7 +154,7 @@ export class JobPrefetch<A> {
   /** Call this when a step has committed. `mayGoOn` is `false` if `write` has returned `undefined`. */
   committed({ cancels, collects, returns = [], take }: Omit<PrefetchStep<A>, "count">, mayGoOn: boolean): void {
     for (const { session } of this.held.surplus.splice(0, returns.length)) session.countJobs?.(-1)
-    cancels?.session.countJobs?.(-cancels.count)
+    cancels?.session.countJobs?.(-cancels.entries.length)
     if (!mayGoOn) return this.held.giveBack()
     if ((cancels ?? collects) !== undefined) this.reserved = undefined
     if (collects !== undefined) this.held.add(take!, collects.jobs)
@@ -160,7 +170,7 @@ export class JobPrefetch<A> {
 
   noteReserved(reserved: Reserved<A>): void {
     this.reserved = reserved
-    if (reserved.jobs.length < reserved.count) this.held.giveBack()
+    if (reserved.jobs.length < reserved.entries.length) this.held.giveBack()
   }
 
   /** Gives back all jobs, after the last dispatch. */
@@ -171,7 +181,10 @@ export class JobPrefetch<A> {
       steps.push({ returns: this.held.surplus.slice(i, i + maxPrefetchBatch) })
     const release = (step: (typeof steps)[number]) => {
       const operation = base.operation("worker.stop", (tx) => {
-        tx.prefetch(step.returns?.map(({ key }) => key) ?? [], [])
+        tx.prefetch(
+          (step.cancels?.entries ?? step.returns ?? []).map(({ key }) => key),
+          []
+        )
         this.giveBack(tx, step)
       })
       return releaseInBackground(
