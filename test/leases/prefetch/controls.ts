@@ -1,5 +1,6 @@
 /** Rows like those of `table.ts`, for calls that change what starts next: cancels, pauses, limits and urgent jobs. */
-import { Effect, Option } from "effect"
+import { Deferred, Duration, Effect, Option } from "effect"
+import { Tx } from "@weft/domain"
 import { until } from "@weft/domain/test/until"
 import type { Step } from "../../outages/table.ts"
 import { type Backlog, type Body, count, range, warm } from "./Backlog.ts"
@@ -64,6 +65,30 @@ const whileReserved = (act: (work: any, last: number) => Step): Row => ({
   },
   expected: { hasActed: true, hasStarted: false },
   differences: onlyLocalJobs
+})
+
+/**
+ * Removes or cancels the jobs while a worker holds some behind a handler that hangs. None of these may start afterwards,
+ * although that handler then ends.
+ */
+const inBulk = (act: (work: any) => Step, by: "its process" | "another process", changesRunning = false): Row => ({
+  *play(backlog) {
+    yield* backlog.put()
+    const hasActed = Deferred.makeUnsafe<number>()
+    const call = (work: any) => Effect.forkDetach(Deferred.into(act(work) as Effect.Effect<number>, hasActed))
+    const { n } = yield* backlog.flow({
+      act: (_, work) => Effect.andThen(by === "its process" ? call(work) : Effect.void, Deferred.await(hasActed))
+    })
+    if (by === "another process") yield* backlog.atOnce(call(backlog.site.work))
+    const changed = yield* Deferred.await(hasActed)
+    const started = backlog.starts.length
+    yield* backlog.settle(1_000)
+    // A cancel of the active jobs also counts those that have run, and are not completed yet.
+    const missed = Math.max(changesRunning ? 0 : -Infinity, count - (n + 1) - (changed - Number(changesRunning)))
+    return { missed, later: backlog.starts.length - started, waiting: backlog.waiting }
+  },
+  expected: { missed: 0, later: 0, waiting: 0 },
+  differences: onlyJobs
 })
 
 const urgent = (work: any) => work.add("-1", { priority: -1 })
@@ -180,6 +205,50 @@ export const controls: Record<string, Row> = {
       return { missed: count - (n + 1) - removed, waiting: backlog.waiting }
     },
     expected: { missed: 0, waiting: 0 },
+    differences: onlyJobs
+  },
+
+  "a removal of the waiting jobs misses none that its process holds": inBulk(
+    (work) => work.removeAll("waiting"),
+    "its process"
+  ),
+  "nor any that another process holds": inBulk((work) => work.removeAll("waiting"), "another process"),
+  "nor does a cancel with further conditions": inBulk(
+    (work) => work.cancelAll({ state: ["waiting", "delayed"], error: false, where: (value: string) => value !== "" }),
+    "another process"
+  ),
+  "no held job starts after a cancel of all states has returned": inBulk(
+    (work) => work.cancelAll({ error: false }),
+    "another process",
+    true
+  ),
+  "a bulk action does not wait for running jobs that it leaves alone": {
+    *play(backlog) {
+      const { work } = backlog.site
+      const millisOf = (call: Step) => Effect.map(Effect.timed(backlog.atOnce(call)), ([it]) => Duration.toMillis(it))
+      const waits = (call: Step) => Effect.map(millisOf(call), (millis) => millis > 200)
+      yield* backlog.put(2, (n) => ({ name: `job ${n}` }))
+      backlog.work(() => Effect.uninterruptible(Effect.sleep("20 seconds")))
+      yield* backlog.settle()
+      return {
+        other: yield* waits(work.removeAll({ state: "waiting", name: "job 1" })),
+        otherValue: yield* waits(work.removeAll({ state: "waiting", where: () => false })),
+        otherState: yield* waits(work.removeAll("delayed")),
+        inTransaction: yield* waits(Tx.transact(work.removeAll("waiting"))),
+        justTaken: yield* waits(work.removeAll("waiting")),
+        alone: yield* waits(work.cancelAll({ name: "job 0" })),
+        longAgo: yield* Effect.delay(waits(work.removeAll("waiting")), "11 seconds")
+      }
+    },
+    expected: {
+      other: false,
+      otherValue: false,
+      otherState: false,
+      inTransaction: false,
+      justTaken: true,
+      alone: false,
+      longAgo: false
+    },
     differences: onlyJobs
   },
 

@@ -41,7 +41,10 @@ const isWithin = (period: Criteria["added"], millis: number | undefined): boolea
 const hasError = ({ failure }: JobMetadata, error: string | boolean): boolean =>
   typeof error === "boolean" ? error === (failure !== undefined) : failure?.includes(error) === true
 
-const matchesCriteria = ({ added, error, finished, group, name, ready }: Criteria, metadata: JobMetadata): boolean =>
+export const matchesCriteria = (
+  { added, error, finished, group, name, ready }: Criteria,
+  metadata: JobMetadata
+): boolean =>
   (name === undefined || metadata.name === name) &&
   (group === undefined || metadata.group?.key === group) &&
   (error === undefined || hasError(metadata, error)) &&

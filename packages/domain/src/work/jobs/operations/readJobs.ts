@@ -37,7 +37,7 @@ const toJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined, tx: Tx
     failure,
     progress: progress === undefined ? undefined : decodeProgress(id, progress),
     ...(metadata.checkpoint && { checkpoint: copy(metadata.checkpoint.value) }),
-    addedMillis: added,
+    addedMillis: Math.floor(added),
     readyMillis: ready,
     startedMillis: started,
     finishedMillis: finished,

@@ -25,6 +25,7 @@ import { JobStates } from "../stored/states/JobStates.ts"
 import { sweepLater } from "../stored/states/sweepLater.ts"
 import type { JobRef } from "../types/JobTypes.ts"
 import { findJob, type JobQueue } from "./JobQueue.ts"
+import { inGroupOrder, type Ranked, rankOf } from "./retryPlans.ts"
 
 /** Fails unless the caller may change jobs in all these queues. */
 export type RequireQueues = (names: ReadonlyArray<string>) => Effect.Effect<void, StoreError, any>
@@ -33,7 +34,7 @@ export type RequireQueues = (names: ReadonlyArray<string>) => Effect.Effect<void
  * A job that belongs to the flow, called a *member* in this file. `links` lead to its parents within the flow, so the
  * root has none.
  */
-interface Member extends JobRef {
+interface Member extends JobRef, Ranked {
   readonly links: Array<ParentLink>
   readonly children: Array<Member>
 }
@@ -131,14 +132,15 @@ class Flow {
         const children = yield* this.inBatches(yield* this.openChildren(parent), (tx, batch) => {
           this.prefetch(tx, batch)
           return batch.flatMap((child) => {
-            const metadata = this.jobOf(tx, child)?.metadata
-            const isOpen = metadata !== undefined && metadata.state !== "completed"
-            return isOpen ? [{ ...child, serial: metadata.serial ?? 0, isParent: metadata.children !== undefined }] : []
+            const job = this.jobOf(tx, child)
+            if (job === undefined || job.metadata.state === "completed") return []
+            const { children, serial = 0 } = job.metadata
+            return [{ ...child, serial, isParent: children !== undefined, ranked: rankOf(job) }]
           })
         })
-        for (const { id, isParent, links, queue, serial } of children) {
+        for (const { id, isParent, links, queue, ranked, serial } of children) {
           const name = encode([queue, id, serial])
-          const child = byName.get(name) ?? { queue, id, links: [], children: [] }
+          const child = byName.get(name) ?? { queue, id, links: [], children: [], ...ranked }
           if (child === root) continue
           if (isParent && !byName.has(name)) parents.push(child)
           byName.set(name, child)
@@ -216,9 +218,9 @@ const parentsFirst = (root: Member): ReadonlyArray<Member> => {
   return sorted
 }
 
-/** Sorts the jobs so that each comes after all its children. The children of a parent keep their order. */
+/** Sorts the jobs so that each comes after all its children. Groups and the children of a parent keep their order. */
 const childrenFirst = (members: ReadonlyArray<Member>): ReadonlyArray<Member> => [
-  ...members.filter(({ children }) => children.length === 0),
+  ...inGroupOrder(members.filter(({ children }) => children.length === 0)),
   ...members.filter(({ children }) => children.length > 0).toReversed()
 ]
 
