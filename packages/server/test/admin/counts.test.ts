@@ -97,9 +97,7 @@ describe("a queue", () => {
         yield* Effect.addFinalizer(() => isConnected.open)
         const held = yield* Effect.delay(counts, "5 seconds")
         expect(held["leased"]).toBeGreaterThan(1)
-        expect((yield* inProcess(InspectItems.ofQueue("queue"))).inFlight.filter(({ hasFailed }) => hasFailed)).toEqual(
-          []
-        )
+        expect((yield* inProcess(InspectItems.ofQueue("queue"))).inFlight.filter(({ failure }) => failure)).toEqual([])
         expect(yield* Effect.delay(counts, "1 minute")).toEqual(held)
         yield* inProcess(Effect.andThen(queue.size, Effect.sleep("1 minute")))
         expect(yield* counts).not.toHaveProperty("leased")

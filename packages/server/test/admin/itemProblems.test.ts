@@ -1,8 +1,9 @@
 /** Tests what `weft problems` says about the handlers of clients, and about dead letters that block producers. */
 import { Effect, Fiber, Redacted, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DQueue, DTopic, Sessions } from "@weft/domain"
+import { DJobs, DQueue, DTopic, Sessions } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { until } from "@weft/domain/test/until"
 import { StoreTupleSpace } from "@weft/tuplespace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import * as Collections from "../../src/Collections.ts"
@@ -77,6 +78,64 @@ describe("work that always fails is a problem, although other work succeeds", ()
         expect(yield* Effect.delay(lines, "100 seconds")).toEqual([
           expect.stringMatching(new RegExp(`malformed.*1 ${noun} keeps failing, 7 times so far`))
         ])
+      })
+    )
+  )
+})
+
+describe("work that keeps failing stays a problem while its retry runs", () => {
+  const [queue, space] = [DQueue.make("queue", { value }), StoreTupleSpace.make("space", { tuple })]
+  const [jobs, topic] = [DJobs.make("jobs", { value }), DTopic.make("topic", { value })]
+  let runs = 0
+  const handle = (n: number) => (n !== 0 ? Effect.void : ++runs < 5 ? Effect.fail("malformed") : Effect.never)
+  const grace = { grace: 0 }
+
+  it.each<readonly [string, worker: Any, add: (n: number) => Any]>([
+    ["an item", queue.worker(handle, { ...grace, concurrency: 2 }), (n) => queue.offer(n)],
+    ["a tuple", space.worker([any], ([n]) => handle(n), { ...grace, concurrency: 2 }), (n) => space.out([n])],
+    ["a job", jobs.worker(handle, { ...grace, concurrency: 2 }), (n) => jobs.add(n)],
+    [
+      "a message",
+      Effect.flatMap(topic.subscribe("audit"), ({ worker }) => worker(({ value }) => handle(value), grace)),
+      (n) => topic.publish(n)
+    ]
+  ])("with %s", (_, worker, add) =>
+    simulate(
+      Effect.gen(function* () {
+        runs = 0
+        const traffic = Effect.forever(Effect.delay(add(1), "1 second"))
+        const all = Effect.all([worker, Effect.delay(add(0), 500), traffic], { concurrency: "unbounded" })
+        yield* Effect.forkScoped(runThenWait(all))
+        yield* until(() => runs === 5, { pause: Effect.sleep("1 second"), maxPauses: 200 })
+        expect(yield* lines).toEqual([expect.stringMatching(/malformed.*(keeps failing, 4 times|4 runs failed)/)])
+      })
+    )
+  )
+})
+
+describe("a backlog in a group", () => {
+  const jobs = DJobs.make("jobs", { value })
+  const rated = (max: number) => ({ key: "a", rateLimit: { max, per: "1 minute" } }) as const
+  const work = jobs.worker(() => Effect.sleep("7 seconds"), { grace: 0 })
+  const limit = jobs.group("a").setLimits({ rateLimit: rated(2).rateLimit })
+
+  it.each<readonly [string, isLate: boolean, group: DJobs.AddOptions["group"], run: Any]>([
+    ["waits for its rate limit", false, rated(2), work],
+    ["waits for a rate limit that was set later", false, "a", Effect.andThen(limit, work)],
+    ["has no rate limit", true, "a", work],
+    ["is far below its rate limit", true, rated(100), work],
+    ["has a rate limit, and no worker", true, rated(2), Effect.never],
+    ["has lost its worker at the limit", true, rated(2), Effect.timeoutOption(work, "30 seconds")],
+    ["is on hold", true, rated(2), Effect.andThen(jobs.group("a").hold("1 hour"), work)]
+  ])("that %s is late: %s", (_, isLate, group, run) =>
+    simulate(
+      Effect.gen(function* () {
+        const add = jobs.addMany(Array.from({ length: 60 }, (_, value) => ({ value, group })))
+        yield* Effect.forkScoped(runThenWait(Effect.andThen(add, run)))
+        yield* Effect.sleep("170 seconds")
+        // These fall into a wait, into a run after a wait, and into the run after that.
+        const all = yield* Effect.replicateEffect(Effect.delay(lines, "7 seconds"), 3)
+        expect(all.map((each) => each.some((line) => line.includes("late")))).toEqual([isLate, isLate, isLate])
       })
     )
   )

@@ -38,8 +38,9 @@ export interface Lease {
   readonly key: Key
   /** The version of the commit that has taken the item. */
   readonly version: number
-  /** Whether an earlier delivery has failed. */
-  readonly hasFailed: boolean
+  /** The error of the last delivery, if that has failed, and how many have come before this one. */
+  readonly failure: string | undefined
+  readonly deliveries: number
 }
 
 export interface Items {
@@ -73,11 +74,11 @@ const leasesOf = (tx: TxView, range: Range): ReadonlyArray<Lease> => {
     []
   )
   return items
-    .map(({ key, value }) => ({
-      key,
-      version: tx.versionOf(key),
-      hasFailed: historyOf(value).error !== undefined && !isPrefetched(value)
-    }))
+    .map(({ key, value }) => {
+      const { deliveries, error } = historyOf(value)
+      const failure = isPrefetched(value) ? undefined : error
+      return { key, version: tx.versionOf(key), failure, deliveries: deliveries - 1 }
+    })
     .filter(({ version }) => version > 0)
 }
 

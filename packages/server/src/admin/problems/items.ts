@@ -110,9 +110,13 @@ const isStillFull = Effect.fnUntraced(function* ({ past }: CheckContext, collect
 
 const hasFailed = ({ failure }: InspectItems.Found): boolean => failure !== undefined
 
-/** Finds items that fail each time. The reports of handlers don't show them while other items succeed. */
-const checkRedeliveries = ({ delayed }: InspectItems.Items, noun: string): Finding | undefined => {
-  const failing = delayed.filter(hasFailed).toSorted((a, b) => b.deliveries! - a.deliveries!)
+/**
+ * Finds items that fail each time. The reports of handlers don't show them while other items succeed. An item also
+ * counts while its retry is next or runs, or the problem would come and go.
+ */
+const checkRedeliveries = ({ delayed, inFlight, waiting }: InspectItems.Items, noun: string): Finding | undefined => {
+  const all: ReadonlyArray<InspectItems.Found> = [...new Set([...delayed, ...waiting]), ...inFlight]
+  const failing = all.filter(hasFailed).toSorted((a, b) => b.deliveries! - a.deliveries!)
   const subject = () => `${delayed.length === InspectItems.maxItems ? "at least " : ""}${plural(failing.length, noun)}`
   const finding = keepFailing(failing.length, failing[0]?.deliveries ?? 0, subject)
   return (
@@ -156,7 +160,7 @@ const checkFailures = (
     return { ...withAdvice(finding, `${others}\`${command}\` ends the backoffs`), list: "delayed" }
   }
   if (due.length > 0 || waiting.some(hasFailed)) return { ...finding, list: noun === "item" ? "waiting" : "available" }
-  return inFlight.some(({ hasFailed }) => hasFailed) ? { ...finding, list: "leased" } : withoutCulprit(finding, noun)
+  return inFlight.some(hasFailed) ? { ...finding, list: "leased" } : withoutCulprit(finding, noun)
 }
 
 /**

@@ -3,7 +3,7 @@
  * `questions.ts` has the rules.
  */
 import * as Effect from "effect/Effect"
-import type { InspectJobs } from "@weft/domain/internal"
+import { InspectJobs } from "@weft/domain/internal"
 import type { Problem, Queue } from "../../protocol/operators/AdminResponses.ts"
 import { minutes, plural } from "../words.ts"
 import { unreadable } from "./items.ts"
@@ -50,17 +50,24 @@ const jobsNamed = (jobs: Jobs, name: string | undefined) => jobs.filter(({ metad
 const listOf = ({ metadata: { failure, state } }: InspectJobs.Job): string =>
   state !== "delayed" ? state : failure === undefined ? "planned" : "failing"
 
-/** Finds the jobs with one name that wait for a retry too often. The sample may have only some of them. */
+/**
+ * Finds the jobs with one name that need a retry too often. The sample may have only some of them. A job also counts
+ * while its retry is next or runs, or the problem would come and go.
+ */
 const checkRetries = Effect.fnUntraced(function* ({ queue, sample }: JobFacts, name: string | undefined) {
-  const failing = jobsNamed(sample.failing, name)
-  const isWholeList = name === undefined && failing.length === sample.failing.length
-  const total = isWholeList ? Math.max(queue.failing, failing.length) : failing.length
+  const delayed = jobsNamed(sample.failing, name)
+  const retrying = jobsNamed([sample.next ?? [], sample.active].flat(), name).filter(
+    ({ id, metadata }) => metadata.failure !== undefined && !delayed.some((each) => each.id === id)
+  )
+  const failing = [...delayed, ...retrying].sort((a, b) => (b.metadata.logged ?? 0) - (a.metadata.logged ?? 0))
+  const isWholeList = name === undefined && delayed.length === sample.failing.length
+  const total = Math.max(isWholeList ? queue.failing : 0, delayed.length) + retrying.length
   const subject = () =>
     `${!isWholeList && sample.failing.length < queue.failing ? "at least " : ""}${plural(total, "job")}`
   const finding = keepFailing(failing.length, failing[0]?.metadata.logged ?? 0, subject)
-  return (
-    finding && { ...finding, list: "failing", ...(yield* whyJobsFailed(queue.name, failing, finding.message, total)) }
-  )
+  if (finding === undefined) return undefined
+  const list = delayed.length > 0 ? "failing" : listOf(failing[0]!)
+  return { ...finding, list, ...(yield* whyJobsFailed(queue.name, failing, finding.message, total)) }
 })
 
 /** Finds failures in the statistics that processes report. They count only if the stored jobs show no problem. */
@@ -132,6 +139,8 @@ export const checkQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: st
   const groups = sample.pausedGroups.slice(0, 3).map((group) => JSON.stringify(group))
   const backlog = `${plural(counts.waiting + counts.blocked, noun)} waiting, ${counts.active} active`
   const isLost = sample.active.length > 0 && (yield* facts.lostWorkers)?.queues.has(name) === true
+  const usualMillis = usualWaitIn(facts, name)
+  const lateMillis = !isStopped(queue) && isLate(oldestAgeMillis, usualMillis) ? yield* InspectJobs.lateMillis(name) : 0
   return [
     isStopped(queue) && {
       ...paused(
@@ -151,9 +160,8 @@ export const checkQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: st
         list: "active",
         detail: `${yield* processOf(facts, sample.active[0]!)} sends no heartbeat, and no other process has taken over. Start a worker`
       }),
-    !isStopped(queue) &&
-      isLate(oldestAgeMillis, usualWaitIn(facts, name)) &&
-      overdue(`${noun}s are ${minutes(oldestAgeMillis)} late`, {
+    isLate(lateMillis, usualMillis) &&
+      overdue(`${noun}s are ${minutes(lateMillis)} late`, {
         list: lateListOf(facts),
         detail: withLatency(backlog, past.breakdown("queue", name), nowMillis),
         ...(counts.active === 0 && { level: "error", detail: whyIdle(facts) })
@@ -248,7 +256,7 @@ export const jobProblems = Effect.fnUntraced(function* (facts: JobFacts) {
   const dead: ReadonlyArray<Problem> = yield* deadJobProblems(queue)
   problems.push(...dead)
   const names = new Set([
-    ...[sample.failing, sample.active, sample.delayed].flat().map(({ metadata }) => metadata.name),
+    ...[sample.failing, sample.next ?? [], sample.active, sample.delayed].flat().map(({ metadata }) => metadata.name),
     ...past.breakdown("queue", collection).map(({ total }) => total.job || undefined)
   ])
   for (const name of names) {

@@ -111,7 +111,7 @@ export const write = (tx: TxView, cells: JobCells, group: string, gate: Gate): v
   else tx.set(key, jsonValue({ ...gate, lapse, written }))
 }
 
-const rateOf = ({ rateLimit }: Gate, group: Group) =>
+export const rateOf = ({ rateLimit }: Gate, group: Group) =>
   rateLimit === undefined ? group.rateLimit : (rateLimit ?? undefined)
 
 export const hasRate = (tx: TxView, cells: JobCells, group: Group): boolean =>
