@@ -86,7 +86,7 @@ inPortal("the customers' page in Chromium", ({ leadTo, line, open, run, serve, s
   const untilListMatchesStore = (page: Page, customerId: number, throughId: number) =>
     expect
       .poll(async () => {
-        const range = { from: customerId, through: customerId, reverse: true }
+        const range = { equals: customerId, reverse: true }
         const stored = await run(invoices.by.customer.entries(range))
         const { rows } = await page.evaluate<Shown>(readPageScript)
         const length = Math.max(rows.length, stored.filter(([id]) => id >= throughId).length, 10)
@@ -106,7 +106,7 @@ inPortal("the customers' page in Chromium", ({ leadTo, line, open, run, serve, s
 
     const entryPoints = [join(import.meta.dirname, "intruder.ts")]
     const { outputFiles } = await build({ entryPoints, bundle: true, globalName: "intruder", write: false })
-    const { next } = await run(invoices.by.customer.page({ from: ada, through: ada, reverse: true, limit: 1 }))
+    const { next } = await run(invoices.by.customer.page({ equals: ada, reverse: true, limit: 1 }))
     const intrude = async () => {
       await page.addScriptTag({ content: outputFiles[0]!.text })
       return page.evaluate<any>(`intruder.intrude({ id: 400, cents: 400 }, ${JSON.stringify(next)})`)

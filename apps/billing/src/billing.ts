@@ -39,6 +39,6 @@ export const issueInvoice = Tx.fn("issueInvoice")(function* (customerId: number,
 /** Returns a page of a customer's invoices, the newest first. `next` is the cursor of the next page. */
 export const listInvoices = Tx.fn("listInvoices")(function* (customerId: number, limit: number, cursor?: string) {
   yield* getCustomer(customerId)
-  const page = yield* invoices.by.customer.page({ from: customerId, through: customerId, reverse: true, limit, cursor })
+  const page = yield* invoices.by.customer.page({ equals: customerId, reverse: true, limit, cursor })
   return { invoices: page.entries.map(([id, invoice]) => ({ id, ...invoice })), next: page.next ?? null }
 })

@@ -16,7 +16,7 @@ export const startFlow = Tx.fn("startFlow")(function* (customerId: number, ids: 
 /** Collects up to 1,000 open invoices. */
 export const collect = Tx.fn("collect")(function* (customerId: number) {
   yield* getCustomer(customerId)
-  const open = yield* invoices.by.open.entries({ from: customerId, through: customerId, limit: 1000 })
+  const open = yield* invoices.by.open.entries({ equals: customerId, limit: 1000 })
   const invoiceIds = open.map(([id]) => id)
   yield* startFlow(customerId, invoiceIds)
   return { invoiceIds }

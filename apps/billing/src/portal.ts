@@ -24,7 +24,7 @@ const myInvoices = ServerQuery.make("myInvoices", {
   ...portalApi.myInvoices.options,
   run: Effect.fnUntraced(function* (span) {
     const { customerId } = yield* login.identity
-    const range = { from: customerId, through: customerId, reverse: true, limit: 10 }
+    const range = { equals: customerId, reverse: true, limit: 10 }
     const page = yield* invoices.by.customer.page({ ...span, ...range })
     const declined = yield* declines.getMany(page.entries.map(([id]) => id))
     const entries = page.entries.map(([id, { cents, status }], i) => ({

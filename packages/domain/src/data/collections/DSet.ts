@@ -20,7 +20,7 @@ import type { Key } from "../../core/keys/Key.ts"
 import { expiryOf } from "../../core/values/ValueMetadata.ts"
 import { eviction } from "../expiry/reminders.ts"
 import { type Check, KeyOf } from "../schema/keys/Key.ts"
-import type { Bounds, Range } from "../schema/keys/KeyRange.ts"
+import type { Bounds, DefinedRange, Range, ReadBounds } from "../schema/keys/KeyRange.ts"
 import type { Store } from "../../stm/store/Store.ts"
 import type { StoreKey } from "../../stm/engine/StoreKey.ts"
 import type { TxView } from "../../stm/kernel/TxView.ts"
@@ -122,7 +122,7 @@ export interface DSet<in out A, out R = Store> {
    * - Conflicts: writers in the range, up to that element.
    * - Cost: 1 range of 1 element, 1 write, 1 addition to the size.
    */
-  readonly takeFirst: (range?: Range<A>) => Effect.Effect<Option.Option<A>, StoreError, R>
+  readonly takeFirst: (range?: DefinedRange<A>) => Effect.Effect<Option.Option<A>, StoreError, R>
   /**
    * Returns the number of elements.
    *
@@ -181,7 +181,7 @@ export interface DSet<in out A, out R = Store> {
    * - Conflicts: none. It can't run inside a transaction.
    * - Cost: reads the range for each snapshot, and follows the store's change feed.
    */
-  readonly follow: (range?: Bounds<A>) => Stream.Stream<Followed<A, void>, StoreError, R>
+  readonly follow: (range?: ReadBounds<A>) => Stream.Stream<Followed<A, void>, StoreError, R>
 }
 
 /** Options of `DSet.make`. */

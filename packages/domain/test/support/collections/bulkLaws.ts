@@ -102,10 +102,39 @@ export const bulkLaws: ReadonlyArray<Law> = [
       assert.equal(yield* Tx.transact(map.removeRange({ after: "b;", through: "c" })), 1)
       assert.equal(yield* map.removeRange({ from: "z", until: "a" }), 0)
       for (const bounds of [{}, { prefix: undefined }, { from: "a", limit: 1 }])
-        yield* expectRefusal(map.removeRange(bounds), "InvalidInput", /removeRange/)
+        yield* expectRefusal(map.removeRange(bounds as never), "InvalidInput", /removeRange/)
       assert.deepEqual(yield* map.keys(), ["a", "b", "b;"])
       const { count } = yield* map.totals.perValue.get(1)
       assert.deepEqual([yield* map.size, (yield* map.by.byValue.get(1)).length, count], [3, 3, 3])
+    })
+  },
+  {
+    name: "a read refuses a prefix that is undefined, and ignores such a bound",
+    run: Effect.gen(function* () {
+      const key = Schema.String
+      const map = DMap.indexed("law-no-prefix", { key, value: key, indexes: { own: { key, of: (each) => [each] } } })
+      const set = DSet.make("law-no-prefix-set", { value: key })
+      yield* Effect.andThen(map.set("a", "a"), set.add("a"))
+      const reads = [map.entries, map.values, map.keys, map.first, map.count, map.page, set.values, set.first]
+      const ofIndex = [map.by.own.values, map.by.own.count, map.by.own.page]
+      for (const read of [...reads, ...ofIndex]) {
+        // @ts-expect-error The types refuse it, too.
+        yield* expectRefusal(Effect.asVoid(read({ prefix: undefined })), "InvalidInput", /`prefix` is undefined/)
+      }
+      const noPrefix: {} = { prefix: undefined }
+      for (const stream of [map.stream(noPrefix), map.follow(noPrefix), map.by.own.follow(noPrefix)])
+        yield* expectRefusal(
+          Stream.runHead<unknown, StoreError, Store>(stream),
+          "InvalidInput",
+          /`prefix` is undefined/
+        )
+      assert.deepEqual(yield* map.keys({ from: undefined, after: undefined, through: undefined }), ["a"])
+      // @ts-expect-error The types refuse it, too.
+      yield* expectRefusal(map.removeRange({ from: undefined }), "InvalidInput", /`from`/)
+      // @ts-expect-error The types refuse it, too.
+      yield* expectRefusal(map.takeFirst({ after: undefined }), "InvalidInput", /`after`/)
+      // @ts-expect-error The types refuse it, too.
+      yield* expectRefusal(set.takeFirst({ until: undefined }), "InvalidInput", /`until`/)
     })
   },
   {

@@ -130,7 +130,7 @@ export const orderLaws: ReadonlyArray<Law> = [
       const refused: ReadonlyArray<Effect.Effect<unknown, StoreError, Store>> = [
         versions.values({ from: nine }),
         versions.first({ reverse: true }),
-        versions.removeRange({ until: nine }),
+        versions.removeRange({ until: nine! }),
         builds.values({ after: [nine!, 0] })
       ]
       for (const read of refused) assert.match((yield* Effect.flip(read)).message, /InvalidInput.*stored as text/)

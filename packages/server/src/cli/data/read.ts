@@ -99,7 +99,7 @@ const rowsByKey = Effect.fnUntraced(function* (entry: EntryOf<"DCounterByKey" | 
   const { limit, reverse } = given
   const [from, after, until] = yield* keysOf(boundsOf(entry.key!.ast), given)
   const prefix = Option.isNone(given.prefix) ? undefined : yield* prefixOf(entry.key!, given.prefix.value)
-  const range = { from, after, until, prefix, limit, reverse }
+  const range = { from, after, until, ...(prefix !== undefined && { prefix }), limit, reverse }
   if (entry.kind === "DSet")
     return Stream.fromArray(
       (yield* entry.handle.values(range)).map((each): Row => ({ element: toJson(entry.key, each) }))

@@ -154,7 +154,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     removeFirst: removeFirstCall(k, h, h),
     ...rangeReadsTable(h, k, k, v),
     takeFirst: readFirst(
-      rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range)),
+      rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range as {})), // it checks its bounds
       (taken) => Option.toArray(taken).flatMap(([key, value]) => [[["key"], key] as const, ...oneValue(value)])
     ),
     size: rpc("read", {}, Schema.Int, () => h.size, batched),

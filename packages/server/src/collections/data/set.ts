@@ -30,7 +30,7 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
     takeFirst: readFirst(
-      rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range)),
+      rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range as {})), // it checks its bounds
       (taken) => Option.toArray(taken).map((key) => [["key"], key])
     ),
     size: rpc("read", {}, Schema.Int, () => h.size, batched),

@@ -3,7 +3,7 @@ import * as Effect from "effect/Effect"
 import { ifBounded } from "../../../backend/selections.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import type { KeyOf } from "../../schema/keys/Key.ts"
-import { type Bounds, type Range, rangeOf } from "../../schema/keys/KeyRange.ts"
+import { type Bounds, type Range, rangeOf, type ReadBounds } from "../../schema/keys/KeyRange.ts"
 import type { Item, TxView } from "../../../stm/kernel/TxView.ts"
 import * as Changes from "./Changes.ts"
 import type { Collection } from "./Collection.ts"
@@ -105,5 +105,5 @@ export class KeyedCollection<K, V> {
 
   readonly changes = (options?: Changes.Options) => Changes.entries(this.base, this.key, options)
 
-  readonly follow = (range?: Bounds<K>) => follow(this.base, this.key, range)
+  readonly follow = (range?: ReadBounds<K>) => follow(this.base, this.key, range)
 }

@@ -27,7 +27,7 @@ import { expiryOf } from "../../../core/values/ValueMetadata.ts"
 import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/keys/Key.ts"
-import { type Bounds, rangeOf } from "../../schema/keys/KeyRange.ts"
+import { rangeOf, type ReadBounds } from "../../schema/keys/KeyRange.ts"
 import { isRestoreNotComplete } from "../../../stm/store/restoreMarker.ts"
 import { scanToEnd } from "../../../stm/store/scan.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
@@ -263,7 +263,7 @@ function* mergedChunks<R extends { readonly at: Key }>(
 export const follow = <K, V>(
   base: Collection<V>,
   key: KeyOf<K>,
-  bounds: Bounds<K> | undefined
+  bounds: ReadBounds<K> | undefined
 ): Stream.Stream<Followed<K, V>, StoreError, any> =>
   Stream.unwrap(
     Effect.gen(function* () {

@@ -27,7 +27,7 @@ export const removeByKeys = Effect.fnUntraced(function* <K, R>(collection: Keyed
       Effect.fnUntraced(function* (limit): Effect.fn.Return<Bounds<K> | undefined, StoreError, R> {
         const keys = yield* collection.keys({ ...rest, limit })
         count += yield* collection.removeMany(keys)
-        return keys.length < limit ? undefined : hasOrder ? { ...bounds, after: keys.at(-1) } : bounds
+        return keys.length < limit ? undefined : hasOrder ? { ...bounds, after: keys.at(-1)! } : bounds
       })
     )
   }

@@ -12,7 +12,7 @@ import type { IsEncrypted } from "../../schema/keys/encryptedParts.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Version } from "../../../core/commits/Version.ts"
 import type { Check } from "../../schema/keys/Key.ts"
-import type { Bounds, Range } from "../../schema/keys/KeyRange.ts"
+import type { Bounds, DefinedRange, Range, ReadBounds } from "../../schema/keys/KeyRange.ts"
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Change, Difference, Followed, Options as ChangesOptions, Snapshot } from "../base/Changes.ts"
 import type { SetOptions } from "../base/Collection.ts"
@@ -558,7 +558,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * - Conflicts: writers in the range, up to the last key returned.
    * - Cost: 1 range of 1 entry, 1 write, 1 addition to the size.
    */
-  readonly takeFirst: (range?: Range<K>) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
+  readonly takeFirst: (range?: DefinedRange<K>) => Effect.Effect<Option.Option<readonly [K, V]>, StoreError, R>
   /**
    * Returns the number of keys.
    *
@@ -663,7 +663,7 @@ export interface DMap<in out K, in out V, out R = Store> extends RangeReads<K, K
    * await program.pipe(Effect.scoped, Effect.provide(Store.layerMemory), Effect.runPromise)
    * ```
    */
-  readonly follow: (range?: Bounds<K>) => Stream.Stream<Followed<K, V>, StoreError, R>
+  readonly follow: (range?: ReadBounds<K>) => Stream.Stream<Followed<K, V>, StoreError, R>
 }
 
 type Fields<V> = readonly [FieldName<V>, ...ReadonlyArray<FieldName<V>>]

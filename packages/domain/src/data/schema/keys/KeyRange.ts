@@ -46,6 +46,24 @@ export interface Bounds<K> {
   /** Selects only this key. In an index, that may be many entries. `undefined` fails with `InvalidInput`. */
   readonly equals?: K
   /** Selects this key and higher ones. */
+  readonly from?: Bound<K>
+  /** Selects keys above this one, such as the next page. */
+  readonly after?: Bound<K>
+  /** Selects keys below this one, such as the next page in `reverse`. */
+  readonly until?: Bound<K>
+  /** Selects this key and lower ones. */
+  readonly through?: Bound<K>
+  /**
+   * Selects strings that begin with this string, or tuples that begin with these whole parts.
+   * Fails with `InvalidInput` for other keys, for strings that their Schema transforms, for half a surrogate pair, and
+   * for `undefined`.
+   */
+  readonly prefix?: Prefix<K>
+}
+
+/** The bounds of a call that only reads. These may be `undefined`, as for a first page or an empty search form. */
+export interface ReadBounds<K> extends Pick<Bounds<K>, "equals" | "prefix"> {
+  /** Selects this key and higher ones. */
   readonly from?: Bound<K> | undefined
   /** Selects keys above this one, such as the next page. */
   readonly after?: Bound<K> | undefined
@@ -53,15 +71,10 @@ export interface Bounds<K> {
   readonly until?: Bound<K> | undefined
   /** Selects this key and lower ones. */
   readonly through?: Bound<K> | undefined
-  /**
-   * Selects strings that begin with this string, or tuples that begin with these whole parts.
-   * Fails with `InvalidInput` for other keys, for strings that their Schema transforms, and for half a surrogate pair.
-   */
-  readonly prefix?: Prefix<K> | undefined
 }
 
-/** Selects keys, in key order. */
-export interface Range<K> extends Bounds<K> {
+/** Selects keys, in key order. `Bounds` explains the bounds. */
+export interface Range<K> extends ReadBounds<K> {
   /** Returns at most this many. */
   readonly limit?: number | undefined
   /**
@@ -72,6 +85,9 @@ export interface Range<K> extends Bounds<K> {
   /** Starts from the highest key. */
   readonly reverse?: boolean | undefined
 }
+
+/** The range of a call that removes what it finds, in which no bound may be `undefined`. */
+export type DefinedRange<K> = Bounds<K> & Pick<Range<K>, "limit" | "offset" | "reverse">
 
 /** The names in a range. */
 export const rangeOptionNames = {
@@ -123,6 +139,11 @@ export const rangeOf = <K>(
   let end = prefixEnd(items)
   if (range === undefined) return { start, end }
   checkCallOptions("A range", range, names)
+  for (const field of ["equals", "prefix"] as const)
+    if (field in range && range[field] === undefined)
+      throw invalidInput(
+        `\`${field}\` is undefined, which is not a key of ${key.label}. Nothing was read or written. To select all keys, omit it`
+      )
   if (key.unorderedParts > 0) checkOrder(key, range)
   const startAtLeast = (bound: Key) => void (bound > start && (start = bound))
   const endAtMost = (bound: Key) => void (bound < end && (end = bound))
@@ -130,11 +151,7 @@ export const rangeOf = <K>(
     startAtLeast(prefix)
     endAtMost(prefixEnd(prefix))
   }
-  if ("equals" in range) {
-    if (range.equals === undefined)
-      throw invalidInput(`\`equals\` is undefined, which is not a key of ${key.label}. Nothing was read or written`)
-    within(key.encode(items, range.equals, context))
-  }
+  if (range.equals !== undefined) within(key.encode(items, range.equals, context))
   if (range.prefix !== undefined) within(key.encodePrefix(items, range.prefix, context))
   if (range.from !== undefined) startAtLeast(key.encodeBound(items, range.from, context))
   if (range.after !== undefined) startAtLeast(prefixEnd(key.encodeBound(items, range.after, context)))

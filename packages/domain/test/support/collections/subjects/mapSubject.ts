@@ -232,7 +232,7 @@ const writes = <V>(drawTimeToLive: typeof sometimesTimeToLive): ReadonlyArray<Dr
     const range = drawRange(random)
     return {
       text: `takeFirst(${show(range)})`,
-      effect: map.takeFirst(range),
+      effect: map.takeFirst(range as {}),
       model: (m, now) => {
         const first = inRange(m, range, now)[0]
         if (first !== undefined) m.delete(first[0])
