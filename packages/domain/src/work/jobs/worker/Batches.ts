@@ -33,6 +33,7 @@ import { type AnyPolicy, policyOptionNames } from "../../../data/leases/WorkerPo
 import { WorkerStopping } from "./runWorker.ts"
 import { SharedPermits } from "./SharedPermits.ts"
 import { withTimeLimit } from "./timeLimit.ts"
+import { snapshotForks } from "../../../stm/interop/asyncContext.ts"
 import type { Definition } from "../../../stm/interop/Definition.ts"
 
 /** The maximum number of jobs in one call. The active list has them all, and `counts` reads that list. */
@@ -149,7 +150,7 @@ export class Batches<A, B, Run extends NamedAttempt> {
     this.permits = new SharedPermits(limits.size * limits.calls)
     this.handler = handler
     this.limits = limits
-    this.fork = Effect.runForkWith(context)
+    this.fork = snapshotForks()(context)
     this.clock = Context.get(context, Clock.Clock)
   }
 
