@@ -29,6 +29,28 @@ describeUnless(withoutHistory(), "jobs of two releases", () => {
     expect(await run(latest, ["fail", store])).toBe(key)
   })
 
+  it("a plain id that the latest release has completed keeps its key, until its value changes", async (test) => {
+    const store = `${siteOf(test).prefix}main`
+    const send = async (adder: Release, price: number, ...attempts: ReadonlyArray<Release>) => {
+      await run(adder, ["add", store, `${price}`])
+      const keys = new Set<string>()
+      for (const [i, each] of attempts.entries())
+        keys.add(await run(each, [i < attempts.length - 1 ? "fail" : "succeed", store]))
+      return [...keys]
+    }
+    expect(await send(latest, 100, latest)).toEqual(["prices:tea"])
+    expect(await send(current, 100, current, latest)).toEqual(["prices:tea"])
+    const changed = await send(current, 200, latest, current, latest)
+    expect(changed).toEqual([expect.stringMatching(/^v\..*:prices:tea$/)])
+    expect(await send(current, 200, current)).toEqual(changed)
+  })
+
+  it("a worker leaves a job with a new field of the latest release, unless that has its default", async (test) => {
+    const store = `${siteOf(test).prefix}main`
+    await run(latest, ["refund", store])
+    expect(await run(current, ["refunded", store])).toEqual(["whole", "0"])
+  })
+
   it("a stored Cron without a zone keeps its time, in whichever zone the new code starts", async (test) => {
     const repeat = ["repeat", `${siteOf(test).prefix}main`]
     const first = await run(earlier, repeat, "Asia/Tokyo")

@@ -6,6 +6,9 @@ import { DJobs, Store } from "@weft/domain"
 
 const prices = DJobs.make("prices", { value: Schema.Int, retry: Schedule.forever })
 const bills = DJobs.make("bills", { value: Schema.Null })
+const refunds = DJobs.make("refunds", { value: Schema.Struct({ id: Schema.String }) })
+const cents = Schema.Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(0)))
+const partial = DJobs.make("refunds", { value: Schema.Struct({ id: Schema.String, cents }) })
 const [step, url, given] = process.argv.slice(2) as [string, string, string]
 
 const hour = 3_600_000
@@ -16,6 +19,16 @@ const print = (result: unknown) => Effect.sync(() => console.log(JSON.stringify(
 
 const steps: Record<string, Effect.Effect<unknown, unknown, any>> = {
   replace: prices.add(Number(given), { id: "tea", onDuplicate: "replace" }),
+  add: prices.add(Number(given), { id: "tea" }),
+  succeed: prices.process((_, run) => Effect.succeed(run.idempotencyKey)),
+  refund: Effect.andThen(
+    refunds.add({ id: "whole" }),
+    Effect.forEach([5, 0], (cents) => partial.add({ id: `${cents}`, cents }))
+  ),
+  refunded: Effect.replicateEffect(
+    refunds.process(({ id }) => Effect.succeed(id)),
+    2
+  ),
   fail: Effect.flip(prices.process((_, run) => Effect.fail(run.idempotencyKey))),
   repeat: Effect.andThen(
     bills.repeat("daily", Cron.parseUnsafe("0 9 * * *"), null, { start: "2131-01-06T12:00Z" }),

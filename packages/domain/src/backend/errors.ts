@@ -91,3 +91,6 @@ export const endsWaits = (error: Reasons.StoreError): boolean => error.reason._t
 
 /** Whether a smaller request may succeed. */
 export const isTooLarge = ({ reason }: Reasons.StoreError): boolean => reason._tag === "LimitExceeded"
+
+/** How a message says that work waits for a newer release (`newerWork.ts`). `weft problems` looks for these words. */
+export const onlyNewerKnows = "that only a newer Schema knows"

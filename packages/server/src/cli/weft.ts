@@ -28,6 +28,7 @@ import { clients, problems, status } from "./servers/status.ts"
 import { token } from "./servers/token.ts"
 import { exported, imported } from "./stores/archive.ts"
 import { backup, restore } from "./stores/backup.ts"
+import { ignoreNewFields } from "./stores/ignoreNewFields.ts"
 import { clearReports, drop, reset } from "./stores/drop.ts"
 import { check, compact } from "./stores/file.ts"
 import { move } from "./stores/move.ts"
@@ -59,6 +60,7 @@ export const weft = Command.make("weft").pipe(
         workflow,
         topic,
         tuple,
+        ignoreNewFields,
         drop,
         reset,
         clearReports

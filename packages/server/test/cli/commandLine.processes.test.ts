@@ -83,6 +83,15 @@ describe("the command line", () => {
     expect((await run("drop", "scratch", "--yes")).exitCode).toBe(2)
   })
 
+  it("ignore-new-fields needs --yes, and a collection with workers", async () => {
+    const offer = DQueue.make("refunds", { value: Schema.Int }).offer(1)
+    await Effect.runPromise(Effect.provide(offer, Store.layer(FileBackend.layer({ path: file }))))
+    expect((await run("ignore-new-fields", "refunds")).exitCode).toBe(1)
+    expect((await run("ignore-new-fields", "refunds", "--yes", "--json")).printed).toBe('{"collection":"refunds"}')
+    await run("drop", "refunds", "--yes")
+    expect((await run("ignore-new-fields", "refunds", "--yes")).exitCode).toBe(2)
+  })
+
   it("clear-reports removes the stored reports, but only with --yes", async () => {
     const visit = Tx.transactWith(Effect.void, { label: "visit" })
     await Effect.runPromise(

@@ -15,7 +15,7 @@ import type { Collect, Reserver } from "@weft/domain/internal"
 import type * as Sessions from "@weft/domain/internal/Sessions"
 import { type Compiled, keyOfPlainTemplate } from "../core/Template.ts"
 import { dueTuples, isBusy, type Queue, ticketsOf, tuplesFor } from "./reservationCells.ts"
-import type { SpaceCells } from "./SpaceCells.ts"
+import type { Holder, SpaceCells } from "./SpaceCells.ts"
 import { takesPrefix } from "./SpaceKeys.ts"
 import type { Found } from "./SpaceTypes.ts"
 import type { SpaceWatcher } from "./SpaceWatcher.ts"
@@ -47,7 +47,7 @@ export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
     watcher
   }: { readonly cells: SpaceCells<T>; readonly compiled: Compiled; readonly watcher: SpaceWatcher<T> },
   accept: Accept<T, A>,
-  isPrefetch = false
+  holder: Holder
 ): Reserver<A> | undefined => {
   const templateKey = keyOfPlainTemplate(compiled)
   if (templateKey === undefined) return undefined
@@ -74,9 +74,12 @@ export const tupleReserver = <T extends ReadonlyArray<unknown>, A>(
             const [found, cleanupKey] = [tuples.get(stamp), keys[i]!]
             const wasWaiting = cells.settle(tx, cleanupKey, "cancelled")
             const isUsable = wasWaiting && found !== undefined && !isUnreadableFor(found.value, client?.schemaDigest)
-            return isUsable ? [{ found, cleanupKey }] : []
+            return isUsable && cells.whyNotToHold(tx, found, holder) === undefined ? [{ found, cleanupKey }] : []
           })
-          const wanted = Arr.takeWhile(due.slice(0, max), ({ found }) => !isPrefetch || cells.mayPrefetch(tx, found))
+          const wanted = Arr.takeWhile(
+            due.slice(0, max),
+            ({ found }) => holder !== "prefetcher" || cells.mayPrefetch(tx, found)
+          )
           const kept = client?.select(wanted, ({ found }) => found.value.size) ?? wanted
           return kept.map(({ cleanupKey, found }) =>
             accept(tx, found, { session, cleanupKey, nonce: nonceOf(reserved) })

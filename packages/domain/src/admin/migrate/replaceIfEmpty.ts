@@ -9,13 +9,14 @@
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Collection } from "../../data/collections/base/Collection.ts"
-import { successor } from "../../core/keys/Key.ts"
+import { prefixEnd, successor } from "../../core/keys/Key.ts"
 import { toCounter } from "../../core/values/Value.ts"
 import { noteOwnDrop } from "../../data/schema/registry/revision.ts"
 import { keysOf } from "../../data/schema/registry/valueCells.ts"
 import type { StoreShape } from "../../stm/engine/StoreKey.ts"
 import type { Item, TxView } from "../../stm/kernel/TxView.ts"
 import * as Operation from "../../stm/operations/Operation.ts"
+import { JobKeys } from "../../work/jobs/stored/JobKeys.ts"
 
 /**
  * The maximum number of cells without a value of the collection, such as used ids of jobs, that the transaction reads.
@@ -30,6 +31,7 @@ const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean =
       ? toCounter(item.value) !== 0
       : registration.locations.tagIn(item) !== 0
   const { end, start: first } = keysOf(name)
+  const { lastValues } = new JobKeys(name)
   // The first pages are small, because any values usually come early in the scan, and may be large.
   for (
     let [start, limit, count] = [first, 8, 0];
@@ -39,7 +41,9 @@ const isEmpty = (tx: TxView, { name, registration }: Collection<any>): boolean =
     const items = tx.range({ start, end, limit })
     if (items.some(isData)) return false
     if (items.length < limit) return true
-    start = successor(items.at(-1)!.key)
+    // A job queue may remember the values of millions of ids that are gone.
+    const { key } = items.at(-1)!
+    start = key.startsWith(lastValues) ? prefixEnd(lastValues) : successor(key)
   }
   return false
 }

@@ -6,6 +6,7 @@
 import * as Cause from "effect/Cause"
 import { hasProperty, isTagged } from "effect/Predicate"
 import * as Result from "effect/Result"
+import { sharedByCopies } from "../../backend/copies.ts"
 import { hasCode, isDenial } from "../../backend/errors.ts"
 import { StoreError } from "../../backend/StoreError.ts"
 import { maxCharacters } from "../../core/reports/Stats.ts"
@@ -45,6 +46,9 @@ const isUnexpected = (error: unknown): boolean => {
 export const isFault = (cause: Cause.Cause<unknown>): boolean =>
   Cause.hasDies(cause) || isUnexpected(Cause.squash(cause))
 
+/** Errors that Weft handles itself, and reports in another way. */
+export const reportedErrors: WeakSet<StoreError> = sharedByCopies("reportedErrors", () => new WeakSet())
+
 /**
  * Like `isFault`, for a transaction without a name. Weft's own operations have no name either, and they meet outages
  * and limits in their normal work. So only a defect counts, or an error which says that code and data don't match.
@@ -52,7 +56,7 @@ export const isFault = (cause: Cause.Cause<unknown>): boolean =>
 export const isFaultWithoutName = (cause: Cause.Cause<unknown>): boolean => {
   if (Cause.hasDies(cause)) return true
   const error = cause.reasons.find(Cause.isFailReason)?.error
-  if (!StoreError.is(error) || hasCode(error, "Dropped")) return false
+  if (!StoreError.is(error) || hasCode(error, "Dropped") || reportedErrors.has(error)) return false
   const { reason } = error
   if (reason._tag === "LimitExceeded") return reason.limit === "valueBytes" || reason.limit === "maxTuples"
   return reason._tag === "Undecodable" || reason._tag === "SchemaMismatch" || reason._tag === "Corrupt"

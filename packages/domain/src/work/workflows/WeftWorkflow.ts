@@ -88,6 +88,7 @@ import { takenItems } from "./stored/items.ts"
 import { defaultsName, withKeptDefaults } from "./stored/keptDefaults.ts"
 import { repairOnce } from "./stored/openLimits.ts"
 import { defects, encodeExit, forever, jsonCodec, stalls } from "./stored/outcomes.ts"
+import { comparisonOf } from "./stored/lastPayload.ts"
 import * as Payload from "./stored/Payload.ts"
 import * as Resume from "./stored/resume.ts"
 import * as Scheduling from "./stored/scheduling.ts"
@@ -244,7 +245,8 @@ const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<Workf
     // A workflow of another engine repeats its call in each replay, and must not be harmed by a deploy.
     const isCompared = optionsOf(workflow).onOtherPayload !== "ignore" && (yield* CurrentRun) === undefined
     const refuseOther = isCompared ? refusingOther(shared, workflow, ref, given, json) : undefined
-    const payload = { json, scheduling: Scheduling.choose(workflow, given), refuseOther, ...label }
+    const comparison = yield* comparisonOf(workflow.payloadSchema, given, json)
+    const payload = { json, scheduling: Scheduling.choose(workflow, given), refuseOther, ...comparison, ...label }
     const start = Effect.asVoid(Tx.transact(executions.start(ref, payload)))
     if (discard) return yield* guarded(shared, start)
     yield* wait(start)
@@ -294,7 +296,12 @@ const withChildren = (shared: Shared, defaultExecute: Engine["execute"]): Engine
       return yield* Effect.andThen(endDryRun, defaultExecute(workflow, options))
     const child = childOf(labelOf("signal", run.aliasOf("signal", childSignal([workflow._tag, executionId]))))!
     const scheduling = Scheduling.choose(workflow, options.payload, run.journal.get("start"))
-    const payload = { ...(yield* Payload.make(workflow.payloadSchema, options.payload)), scheduling }
+    const made = yield* Payload.make(workflow.payloadSchema, options.payload)
+    const payload = {
+      ...made,
+      ...(yield* comparisonOf(workflow.payloadSchema, options.payload, made.json)),
+      scheduling
+    }
     const mayOutlive = optionsOf(workflow).onParentSuccess !== "stop"
     return yield* discard
       ? Effect.as(startChild(run, child, payload, detached, mayOutlive), executionId)

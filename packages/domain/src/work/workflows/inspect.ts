@@ -2,6 +2,7 @@
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
+import type * as Schema from "effect/Schema"
 import { invalidInput } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type * as DJobs from "../jobs/DJobs.ts"
@@ -506,4 +507,5 @@ export const resumeFailed = Effect.fnUntraced(function* (found: Found, error?: s
 })
 
 /** Deletes an execution that has ended, so that its idempotency key is free. Returns `false` if there is none. */
-export const remove = ({ executions, tag }: Found, id: string) => removeExecution(executions, [tag, id])
+export const remove = ({ executions, tag }: Found, id: string, payload?: Schema.Top) =>
+  removeExecution(executions, [tag, id], payload)

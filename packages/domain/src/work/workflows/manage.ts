@@ -292,9 +292,10 @@ export const release = (
  * Deletes an execution that has ended, so that its idempotency key starts a new one. Returns `false` if no execution
  * has this id. Joins your transaction.
  *
- * The new execution has the same id, and so its steps have the same `Activity.idempotencyKey`. Another system may
- * respond to such a step with its old result. A signal that is sent after the removal goes to the new execution. A
- * caller of `execute` that has not read the result yet dies, or gets the result of the new execution.
+ * The new execution has the same id. If it has another payload, and starts within three days of the old one's end, its
+ * steps get a new `Activity.idempotencyKey`. Otherwise they repeat the old keys, and another system may respond with
+ * its old results. A signal that is sent after the removal goes to the new execution. A caller of `execute` that has
+ * not read the result yet dies, or gets the result of the new execution.
  *
  * Its children keep their keys, and the new execution takes them over. A child that has succeeded stays done, unless
  * its compensation has run. Any other child continues as after a resume of its parent, and repeats only the steps that
@@ -311,4 +312,4 @@ export const remove = (
   workflow: Workflow.Any,
   executionId: string
 ): Effect.Effect<boolean, StoreError, WorkflowEngine> =>
-  withWorkflow(workflow, (found) => inspect.remove(found, executionId))
+  withWorkflow(workflow, (found) => inspect.remove(found, executionId, workflow.payloadSchema))

@@ -133,14 +133,18 @@ const setsOf = async <E>(steps: Effect.Effect<unknown, E, Store>) => {
   return writes.flatMap((write) => (write._tag === "Set" && write.key.includes(jobs.name) ? [write] : []))
 }
 
-it("a plain job is one small cell, and a job with an id or a delay has a second", async () => {
+it("a plain job is one small cell, a delay adds a second, and an id also its digest and a reminder", async () => {
   const text = "x".repeat(1_500)
   const plain = await setsOf(jobs.add(text))
   expect(plain.map(({ key, value }) => [key.length, value.size - text.length])).toEqual([[49, 16]])
-  for (const options of [{ id: "a" }, { delay: 1_000 }]) {
+  for (const options of [{ id: "a" }, { delay: 1_000 }] as const) {
     const sizes = (await setsOf(jobs.add(text, options))).map(({ value }) => value.size)
     const [entry, locator, ...others] = sizes.toSorted((a, b) => b - a)
-    expect([entry! > text.length, locator! < 50, others]).toEqual([true, true, []])
+    expect([entry! > text.length, locator! < 50, others]).toEqual([
+      true,
+      true,
+      "id" in options ? [expect.any(Number), 3] : []
+    ])
   }
 })
 

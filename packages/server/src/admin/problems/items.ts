@@ -2,6 +2,7 @@
 import * as Effect from "effect/Effect"
 import type { Stats } from "@weft/domain/core/reports/Stats"
 import { InspectItems, type Scanned, shellWord } from "@weft/domain/internal"
+import { onlyNewerKnows } from "@weft/domain/internal/errors"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { minutes, plural } from "../words.ts"
 import { failuresOf } from "./causes.ts"
@@ -41,9 +42,18 @@ const minBacklogTuples = 10
 export const unreadable = (
   { nowMillis, past }: CheckContext,
   collection: string,
-  noun: string
+  noun: string,
+  isAnyWaiting = true
 ): Finding | undefined => {
   const track = past.of("unreadable", collection)
+  if (track?.total.course?.fault?.cause.includes(onlyNewerKnows) === true) {
+    const advice = `Start a newer worker. After a rollback, \`weft ignore-new-fields ${shellWord(collection)} --yes\` runs them without that field`
+    const finding = checkRecurring(track, 1, () => ({
+      ...lastFault(track, nowMillis),
+      message: `some ${noun}s wait for a newer worker`
+    }))
+    return finding && isAnyWaiting ? withAdvice(finding, advice) : undefined
+  }
   return checkRecurring(track, minUnreadableReads, () => ({
     ...lastFault(track!, nowMillis),
     message: `workers can't read some ${noun}s`
@@ -184,7 +194,7 @@ const checkHandlers = Effect.fnUntraced(function* (
   return [
     hasDead && deadLetters(dead, track, nowMillis, blocking),
     checkFailures(context, collection, items, noun),
-    unreadable(context, collection, noun),
+    unreadable(context, collection, noun, items.waiting.length + items.delayed.length > 0),
     hanging && { ...hanging, list: "leased" },
     yield* heldTooLong(context, collection, inFlight, noun)
   ]

@@ -166,7 +166,7 @@ export const checkQueue = Effect.fnUntraced(function* (facts: JobFacts, noun: st
         detail: withLatency(backlog, past.breakdown("queue", name), nowMillis),
         ...(counts.active === 0 && { level: "error", detail: whyIdle(facts) })
       }),
-    unreadable(facts, name, noun),
+    unreadable(facts, name, noun, counts.delayed + counts.waiting > 0),
     checkRecurring(past.of("crash", name), manyCrashes, (count) => ({
       message: `workers have died ${count} times in ${minutes(recentMillis)}`,
       detail:

@@ -433,7 +433,11 @@ export class Exchanger<A, B> {
   private request({ ends, id, prefetch, stop, takers }: Call<B>, schemaDigest: number | undefined) {
     const { caller, calls, remote, session } = this
     const want = prefetch?.count ?? takers.length
-    const fields = schemaDigest === undefined ? { want } : { want, schemaDigest }
+    const fields = {
+      want,
+      ...(calls.schemaDigest && { fields: calls.schemaDigest.fields.digest }),
+      ...(schemaDigest !== undefined && { schemaDigest })
+    }
     if (prefetch !== undefined) return session.run(this.send("end", id, ends, { ...fields, isPrefetch: true }))
     if (takers.length === 0 && ends.length === 1) {
       const isRefusal = (error: unknown) => StoreError.is(error) && !isStoreFailure(error)

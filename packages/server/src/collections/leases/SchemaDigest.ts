@@ -5,7 +5,9 @@
 import * as Clock from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Schema from "effect/Schema"
-import { retryUnreadableMillis } from "@weft/domain/internal/client"
+import { forWire } from "@weft/domain/core/values/Shape"
+import { fieldPathsOf, findLacking, type NeededFields, retryUnreadableMillis } from "@weft/domain/internal/client"
+import { onlyNewerKnows, undecodable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { steadyMillis } from "../../client/callTimeouts.ts"
 import { signatureOf } from "../../protocol/calls/signatures.ts"
@@ -17,10 +19,24 @@ export class SchemaDigest {
   private digest: number | undefined
   private lastFailureMillis = Number.NEGATIVE_INFINITY
   private readonly schema: Schema.Constraint
+  private knownFields: ReturnType<typeof fieldPathsOf> | undefined
   private lastWarningMillis = Number.NEGATIVE_INFINITY
 
   constructor(schema: Schema.Constraint) {
     this.schema = schema
+  }
+
+  /** The fields of the Schema. A server with other fields says which of them each lease needs (`newerWork.ts`). */
+  get fields(): ReturnType<typeof fieldPathsOf> {
+    return (this.knownFields ??= fieldPathsOf(forWire(this.schema)))
+  }
+
+  /** Returns the error for work of the collection `name`, if this client would drop a field that the work needs. */
+  whyNotToRun(name: string, needs: NeededFields): StoreError | undefined {
+    const path = findLacking(this.fields, needs)
+    if (path === undefined) return undefined
+    const message = `The work of ${JSON.stringify(name)} has a field ${onlyNewerKnows}, at ${path}. It is unchanged, and waits for a newer worker`
+    return undecodable(message, { key: name })
   }
 
   /** The digest of the Schema if decoding has failed recently, and otherwise `undefined`. */

@@ -58,11 +58,13 @@ const park = <A, B>(calls: LeaseCalls<A, B>): RemoteEffect<unknown> =>
  * before a retry of the take got its response.
  */
 const itemOf = <A, B>(
-  { name, schemas }: LeaseCalls<A, B>,
-  { error, item }: Grant,
+  { name, schemaDigest, schemas }: LeaseCalls<A, B>,
+  { error, item, needs }: Grant,
   { remote }: Exchanger<A, B>
 ): Effect.Effect<A | undefined, StoreError> =>
-  item === undefined ? (error ?? Effect.undefined) : decodeItem(name, schemas, item, remote.schemaContext)
+  item === undefined
+    ? (error ?? Effect.undefined)
+    : ((needs && schemaDigest?.whyNotToRun(name, needs)) ?? decodeItem(name, schemas, item, remote.schemaContext))
 
 /**
  * If `exit` has failed to decode an item and this taker skips such items, notes the failure and returns the digest of

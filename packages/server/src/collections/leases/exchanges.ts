@@ -160,7 +160,7 @@ export const decodeItem = <A>(
 
 export interface Request<B> extends Pick<
   Exchange<B>,
-  "id" | "isPrefetch" | "keep" | "schemaDigest" | "running" | "want"
+  "fields" | "id" | "isPrefetch" | "keep" | "schemaDigest" | "running" | "want"
 > {
   readonly ends: ReadonlyArray<{ readonly lease: string; readonly end: End<B> }>
 }
@@ -172,7 +172,8 @@ const Response = Schema.Struct({
     Schema.Struct({
       lease: Schema.String,
       item: Schema.optionalKey(Schema.Json),
-      error: Schema.optionalKey(StoreError)
+      error: Schema.optionalKey(StoreError),
+      needs: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String])))
     })
   ),
   isFull: Schema.Boolean,
@@ -194,13 +195,15 @@ const responseOf = <A>(
   // The reason may show stored data or a secret of the server, so the client does not get it.
   const unreadable = () => undecodable(`The server can't read or send an item of "${name}"`, { key: name })
   const encode = (value: A) => convert(() => codecOf(schemas.item).encode(value), unreadable)
-  const encoded = taken.map(({ item, lease }): Effect.Effect<Response["taken"][number]> => {
+  const encoded = taken.map(({ item, lease, needs }): Effect.Effect<Response["taken"][number]> => {
     if (item === undefined) return Effect.succeed({ lease })
     return Effect.matchEager(Result.isSuccess(item) ? encode(item.success) : Effect.failSync(unreadable), {
       onFailure: (error) => ({ lease, error }),
       onSuccess: (json) => {
         const disputed = findDisputed?.(schemas.item, json)
-        return disputed === undefined ? { lease, item: json } : { lease, error: disputedOutput(name, disputed) }
+        return disputed === undefined
+          ? { lease, item: json, ...(needs && { needs }) }
+          : { lease, error: disputedOutput(name, disputed) }
       }
     })
   })
@@ -234,6 +237,7 @@ export const exchangeTable = <A, B, const F extends Schema.Struct.Fields>(
     want: count,
     isPrefetch: omittable(Schema.Boolean),
     keep: omittable(count),
+    fields: omittable(Schema.Int),
     running: omittable(Schema.Array(Schema.String).check(Schema.isMaxLength(maxRunningLeases))),
     ...schemaDigestField,
     ...fields

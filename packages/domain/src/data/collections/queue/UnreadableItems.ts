@@ -72,8 +72,7 @@ export class UnreadableItems {
       const { values } = this.base
       const isReadable = values.convertAll(
         due,
-        ({ key, value }) =>
-          !isUnreadableFor(value, schemaDigest) && Result.isSuccess(values.decodeOrError(tx, value, key))
+        ({ key, value }) => !isUnreadableFor(value, schemaDigest) && Result.isSuccess(values.decodeWork(tx, value, key))
       )
       const last = due[(isReadable.includes(true) ? isReadable.indexOf(true) : due.length) - 1]
       if (last !== undefined) end = successor(last.key)

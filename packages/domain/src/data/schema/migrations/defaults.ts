@@ -8,8 +8,9 @@ import { contentText } from "../../../backend/content.ts"
 import { murmur3 } from "../../../core/keys/murmur3.ts"
 import * as Shape from "../../../core/values/Shape.ts"
 import { missingFields } from "../../../core/values/ShapeDifference.ts"
-import { childrenOf, kindOf } from "../../../core/values/ShapeLayout.ts"
+import { kindOf } from "../../../core/values/ShapeLayout.ts"
 import type { Codec } from "../codec/Codec.ts"
+import { pathsIn } from "../newer/fieldPaths.ts"
 import { runForCaller, type SchemaContext } from "../synchronous.ts"
 import { partsOfDefault } from "./defaultParts.ts"
 import { waitPast, wallMillis } from "./laterMillisecond.ts"
@@ -26,30 +27,21 @@ export const wrapperOf = (field: SchemaAST.AST): FieldWrapper | undefined =>
 
 const subject = () => "a field with a default"
 
+const writtenBy = (inStruct: FieldWrapper, field: unknown, context: SchemaContext): object | undefined => {
+  const written = runForCaller(() => Schema.encodeUnknownEffect(inStruct)({ field }), context, subject)
+  return written._tag === "Success" ? written.value : undefined
+}
+
 /** Whether the Schema of a field stores this value by leaving it out. `undefined` if it can't encode the value. */
 export const isLeftOut = (inStruct: FieldWrapper, field: unknown, context: SchemaContext): boolean | undefined => {
-  const written = runForCaller(() => Schema.encodeUnknownEffect(inStruct)({ field }), context, subject)
-  return written._tag === "Success" ? !("field" in written.value) : undefined
+  const written = writtenBy(inStruct, field, context)
+  return written && !("field" in written)
 }
 
 /** Returns `None` if the field has no default, or if its default fails or is asynchronous. Throws as `runForCaller` does. */
 export const defaultOf = (inStruct: FieldWrapper | undefined, context: SchemaContext): Option.Option<unknown> => {
   const read = inStruct && runForCaller(() => Schema.decodeUnknownEffect(inStruct)({}), context, subject)
   return read?._tag === "Success" ? Option.some(read.value.field) : Option.none()
-}
-
-/** Lists the fields of a shape, at any depth, with their paths. A struct's `_tag` tells the members of a union apart. */
-const pathsIn = (shape: Shape.Shape, path: string): ReadonlyArray<readonly [Shape.Field, string]> => {
-  if (shape.t !== "struct") return childrenOf(shape).flatMap((child) => pathsIn(child, path))
-  const tag = shape.fields["_tag"]?.shape
-  const own = tag?.t === "literal" ? `${path}(${tag.value})` : path
-  return [
-    ...Object.entries(shape.fields).flatMap(([name, field]) => [
-      [field, `${own}.${name}`] as const,
-      ...pathsIn(field.shape, `${own}.${name}`)
-    ]),
-    ...shape.index.flatMap(([, entry]) => pathsIn(entry, own))
-  ]
 }
 
 /** Returns the shape of a Schema, and its fields that may have a default, at any depth. `plain` ones are just optional. */
@@ -92,6 +84,8 @@ interface Default {
   readonly path: string
   readonly type: SchemaAST.AST
   readonly value: unknown
+  /** The value as its Schema writes it, if it does. */
+  readonly encoded: unknown
   readonly computeAgain: () => unknown
   /** Whether the Schema itself may write a value without the field, as with `encodingStrategy: "omit"`. */
   readonly mayBeOmitted: boolean
@@ -102,17 +96,19 @@ interface Default {
 /** Computes the defaults of a Schema, at any depth. */
 const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): ReadonlyArray<Default> => {
   const { fields, missingIn, shape } = fieldsWithDefaults(ast)
-  const paths = new Map(pathsIn(shape, "value"))
+  const paths = new Map(pathsIn(shape, "value").map(([field, path]) => [field, path]))
   return fields.flatMap(({ field, inStruct, property }) => {
     const compute = () => Option.getOrUndefined(defaultOf(inStruct, context))
     const value = compute()
     if (value === undefined) return []
-    const isWritten = isLeftOut(inStruct, value, context) === false
+    const written = writtenBy(inStruct, value, context)
+    const isWritten = written !== undefined && "field" in written
     return {
       name: String(property.name),
       path: paths.get(field) ?? String(property.name),
       type: property.type,
       value,
+      encoded: isWritten ? written.field : undefined,
       computeAgain: compute,
       mayBeOmitted: !isWritten || SchemaAST.isOptional(property.type),
       isMissingIn: (stored) => missingIn(stored).has(field)
@@ -124,7 +120,7 @@ const defaultsIn = (ast: SchemaAST.AST, context: SchemaContext): ReadonlyArray<D
  * Returns a default value as text. `Formatter` redacts secrets, and so would hide that a secret has changed. So it is
  * only the fallback for opaque objects. The store gets only a hash of the text.
  */
-const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
+export const textOf = (value: unknown): string => contentText(value, "asStored") ?? Formatter.format(value)
 
 /** Whether a transformation has a step between two equal shapes, as `withDecodingDefault` and its like make. */
 const looksLikeDefault = (shape: Shape.Shape): boolean => {

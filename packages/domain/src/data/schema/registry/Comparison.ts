@@ -166,7 +166,7 @@ const parseDescription = (text: string): Description => {
 
 const descriptions = new WeakMap<RegisteredSchema, Description>()
 
-const descriptionOf = (schema: RegisteredSchema): Description => {
+export const descriptionOf = (schema: RegisteredSchema): Description => {
   if (!descriptions.has(schema)) descriptions.set(schema, parseOnce(schema.text, parseDescription))
   return descriptions.get(schema)!
 }

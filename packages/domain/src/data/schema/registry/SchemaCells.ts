@@ -65,6 +65,15 @@ export interface History extends RecordedMigrations {
   readonly isCounted?: true
   /** The defaults with which values are read that lack a field (`recordedDefaults.ts`). */
   readonly defaults?: ReadonlyArray<RecordedDefault>
+  /** The fields of each schema that an older worker may overlook, and the schemas of which it may overlook all. */
+  readonly harmless?: ReadonlyArray<HarmlessField & { readonly number: number }>
+  readonly ignored?: ReadonlyArray<number>
+}
+
+/** The field at `path` is harmless if its value has this `hash`. Without a hash, it always is. */
+export interface HarmlessField {
+  readonly path: string
+  readonly hash?: number
 }
 
 /** The hash of the default that the values of the schema `number` get for the field at `path`. */

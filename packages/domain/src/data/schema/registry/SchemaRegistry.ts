@@ -29,6 +29,7 @@ import { describe } from "../../../core/values/ShapeDifference.ts"
 import type { Value } from "../../../core/values/Value.ts"
 import { maxSchemaNumber, schemaNumberOf } from "../../../core/values/ValueCodec.ts"
 import { hasSameContent } from "../../../core/values/ValueMetadata.ts"
+import { schemaContextOf } from "../../../stm/engine/Engine.ts"
 import type { StoreKey } from "../../../stm/engine/StoreKey.ts"
 import type { Opening } from "../../../stm/kernel/OperationSpec.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
@@ -46,19 +47,12 @@ import {
   type Retirable,
   type Verdict
 } from "./Comparison.ts"
-import {
-  revisionKey,
-  isFenced,
-  isSuccessor,
-  lifted,
-  raiseRevision,
-  usedSince,
-  wasDropped,
-  wasMigrated
-} from "./revision.ts"
+import { revisionKey, isSuccessor, raiseRevision, usedSince, wasDropped, wasMigrated } from "./revision.ts"
 import { isIdentity, type Migration, type PreparedMigration } from "../migrations/Migration.ts"
 import type { ValueReader } from "../newer/newerValues.ts"
+import { withHarmless } from "../newer/newerWork.ts"
 import { type Needed, RecordedDefaults } from "./recordedDefaults.ts"
+import { withInUse } from "./withInUse.ts"
 import { forgetOpenedAfter } from "./importMark.ts"
 import { RecordedTimeToLive } from "./RecordedTimeToLive.ts"
 import {
@@ -152,6 +146,8 @@ interface Opened {
   readonly comparison: Comparison
   readonly verdicts: ReadonlyArray<Verdict>
   readonly defaults: Needed
+  /** Whether the first write has nothing to add to the store. */
+  readonly isFullyRecorded: boolean
   readonly revision: number
   /** The cell of the revision. */
   readonly cell: Cell | undefined
@@ -383,7 +379,19 @@ export class Registration {
       const cell = value && { value, version: tx.versionOf(key) }
       const firstSchema = this.firstSchema(tx, comparison.stored)
       const defaults = this.defaults.neededIn(tx, comparison)
-      return { store: tx.store, comparison, verdicts, defaults, revision: tx.counter(key), cell, firstSchema }
+      const { own, stored } = comparison
+      const isFullyRecorded =
+        own !== undefined && this.historyAfterWrite(tx, stored.history, own.number) === stored.history
+      return {
+        store: tx.store,
+        comparison,
+        verdicts,
+        defaults,
+        isFullyRecorded,
+        revision: tx.counter(key),
+        cell,
+        firstSchema
+      }
     })
     return Effect.flatMap(compared, (opened) => {
       const { comparison, verdicts } = opened
@@ -527,8 +535,6 @@ export class Registration {
     const { comparison, store, verdicts } = opened
     const { fence, isDropped, since } = this.permissionToWrite(opened, purpose)
     const { own, stored } = comparison
-    // The schema number is cached only if the first write has nothing to add to the store.
-    const isFullyRecorded = own !== undefined && this.historyAfterWrite(stored.history, own.number) === stored.history
     // The readings of dropped schemas are not cached. Such a schema may come into use again, with migrations that
     // change how its values are read.
     const live = verdicts.filter(({ number }) => !stored.history.dropped.includes(number))
@@ -551,7 +557,7 @@ export class Registration {
     return {
       store,
       schemas: {
-        number: isFullyRecorded ? own.number : undefined,
+        number: opened.isFullyRecorded ? own!.number : undefined,
         readings,
         hasNewer: this.keepsUnknownFields && comparison.hasNewer(live),
         since,
@@ -591,29 +597,10 @@ export class Registration {
 
   // Writing ----------------------------------------------------------------------------------------------------------
 
-  /**
-   * Returns the history as it must be once this process has written: with its migrations, and with its schema not
-   * fenced off, retired or dropped. Returns the same object if nothing changes.
-   */
-  private historyAfterWrite(history: SchemaCells.History, number: number): SchemaCells.History {
-    const recorded = new Set(
-      history.migrations.filter(({ to }) => to === number).map(({ from }) => JSON.stringify(from))
-    )
-    const added = this.migrations
-      .filter(({ isBack }) => isBack !== true)
-      .filter(({ shape }) => !recorded.has(JSON.stringify(shape)))
-      .map(({ shape }) => ({ from: shape, to: number }))
-    const unused = [...history.retired, ...history.dropped, ...history.retiring.map((each) => each.number)]
-    const isInUse = !unused.includes(number) && !isFenced(history, number)
-    if (added.length === 0 && isInUse) return history
-    return {
-      ...history,
-      migrations: [...history.migrations, ...added],
-      fenced: lifted(history, [number]),
-      retired: history.retired.filter((each) => each !== number),
-      retiring: history.retiring.filter((each) => each.number !== number),
-      dropped: history.dropped.filter((each) => each !== number)
-    }
+  /** Returns the history as it must be once this process has written, or the same object if nothing changes. */
+  private historyAfterWrite(tx: TxView, before: SchemaCells.History, number: number): SchemaCells.History {
+    const history = withHarmless(before, number, this, this.options.codec, schemaContextOf(tx))
+    return withInUse(history, number, this.migrations)
   }
 
   /**
@@ -634,7 +621,7 @@ export class Registration {
       if (mismatch !== undefined && !(dependsOnValues === true && schemas.readings.has(number))) throw mismatch
     const { own } = comparison
     const { number } = own ?? (schemas.registered = this.addSchema(tx, registered))
-    const next = this.defaults.withOmitted(tx, comparison, this.historyAfterWrite(history, number), number)
+    const next = this.defaults.withOmitted(tx, comparison, this.historyAfterWrite(tx, history, number), number)
     // Older processes must learn of this schema before they overwrite one of its values.
     if ((own === undefined || !comparison.isInUse(number)) && comparison.inUse.length > 0) raiseRevision(tx, this.name)
     // After a drop the history is always written, because other processes watch it for the first schema

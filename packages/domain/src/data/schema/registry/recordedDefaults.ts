@@ -60,7 +60,7 @@ const defaultsFor = ({ codec, number, shape }: ReadSchema, context: SchemaContex
   ]
 }
 
-const knownDefaultsOf = (codec: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
+export const knownDefaultsOf = (codec: Codec<any>, context: SchemaContext): ReadonlyArray<ComputedDefault> => {
   try {
     return computedDefaultsOf(codec, context)
   } catch (error) {

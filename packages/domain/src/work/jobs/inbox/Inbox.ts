@@ -28,7 +28,7 @@ import { assume } from "../../../stm/reads/guesses.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import { addEncoded, prefetchAdds } from "../operations/addJobs.ts"
 import type { JobIds } from "../operations/JobQueue.ts"
-import { tagOf } from "../stored/newJob.ts"
+import { prepareDigests } from "../operations/keyPrefix.ts"
 import { JobStates } from "../stored/states/JobStates.ts"
 import { parseRow, type RelayedJob, type RowCodec } from "./RowCodec.ts"
 import { deleteRow, rowOf } from "../operations/inboxRows.ts"
@@ -234,9 +234,9 @@ export class Inbox {
     const present = changed.filter(({ key }) => tx.get(key) !== undefined)
     const jobs = jobsOf(present)
     prefetchAdds(this.queue, tx, jobs)
-    this.valuesOf(tx, jobs).forEach((value, i) =>
-      addEncoded(this.queue, tx, value, jobs[i]!, tagOf(jobs[i]!.decoded?.value))
-    )
+    const [values, inputs] = [this.valuesOf(tx, jobs), jobs.map(({ decoded }) => decoded?.value)]
+    prepareDigests(this.queue, tx, jobs, values, inputs)
+    values.forEach((value, i) => addEncoded(this.queue, tx, value, jobs[i]!, inputs[i]))
     let firstError: string | undefined
     for (const { cell, job, key } of present) {
       if (Result.isSuccess(job)) {

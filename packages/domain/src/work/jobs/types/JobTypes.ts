@@ -197,9 +197,9 @@ type NoRun = { readonly attempts?: never }
 export interface Run<in out B = unknown, out R = Store, out C = unknown> extends JobRef {
   /**
    * The key by which another system, such as a payment provider, can recognize a repeated call. It is the same in each
-   * attempt. A new value under the same id gets a new key, but a plain `id` that is added again after its job was
-   * deleted counts as a repetition. Unlike `id`, the key differs between queues, tenants and partitions. It is ASCII,
-   * and contains the queue's name and the id.
+   * attempt. A new value under the same id gets a new key. For a plain `id`, that holds for three days after its last
+   * job has gone, and the same value is a repetition. Unlike `id`, the key differs between queues, tenants and
+   * partitions. It is ASCII, and contains the queue's name and the id.
    */
   readonly idempotencyKey: string
   /** As `Job.name`. */

@@ -8,6 +8,7 @@
 import * as Cause from "effect/Cause"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
+import * as Result from "effect/Result"
 import * as Fiber from "effect/Fiber"
 import * as Semaphore from "effect/Semaphore"
 import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
@@ -181,7 +182,7 @@ export class OnDead<A> {
       tx.prefetch([key, onDeadQueue.keyOf(death)], [])
       // Another process may have been faster.
       if (tx.get(onDeadQueue.keyOf(death)) === undefined) return undefined
-      const value = base.values.decode(tx, tx.get(key)!, key)
+      const value = Result.getOrThrow(base.values.decodeWork(tx, tx.get(key)!, key))
       onDeadQueue.remove(tx, death)
       return { value }
     })

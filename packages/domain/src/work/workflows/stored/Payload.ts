@@ -6,6 +6,7 @@ import type * as Schema from "effect/Schema"
 import { isSameValue, isStruct, looksSame } from "../../../backend/content.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import * as Secrets from "../../../core/values/Secrets.ts"
+import type { VaryingPart } from "../../../core/values/varyingParts.ts"
 import { depthTestOf, tooDeep } from "../../../data/schema/codec/valueLimits.ts"
 import { waitPast, wallMillis } from "../../../data/schema/migrations/laterMillisecond.ts"
 import type { Store } from "../../../stm/store/Store.ts"
@@ -13,6 +14,14 @@ import * as Tx from "../../../stm/Tx.ts"
 import type { Entry } from "./entries.ts"
 import { jsonCodec } from "./outcomes.ts"
 import type { Choice } from "./scheduling.ts"
+
+/** What stays of the payload of a deleted execution (`lastPayload.ts`). */
+export type LastPayload = {
+  /** The hash of each field's path, and that of its value. */
+  readonly fields: ReadonlyArray<readonly [path: number, hash: number]>
+  readonly varying: ReadonlyArray<VaryingPart>
+  readonly mark: string | null
+}
 
 export interface Payload {
   readonly json: Schema.Json
@@ -22,6 +31,8 @@ export interface Payload {
   readonly scheduling: Choice
   /** Says in words how a stored payload differs from this one. Returns `undefined` if it does not. */
   readonly differenceFrom: (stored: Schema.Json) => Effect.Effect<string | undefined>
+  /** Whether the record of a deleted execution shows another payload. */
+  readonly isOtherThan: (last: LastPayload) => Effect.Effect<boolean>
   /** Only for a caller from outside. Fails if this entry `start` has another payload. */
   readonly refuseOther?: ((start: Entry) => Effect.Effect<void, StoreError, Store>) | undefined
 }
@@ -72,7 +83,7 @@ const changedFields = (old: PayloadPart, next: PayloadPart): Array<string> =>
     (name) => !isSame(fieldOf(old, name), fieldOf(next, name))
   )
 
-type Path = ReadonlyArray<string | number>
+export type Path = ReadonlyArray<string | number>
 
 /**
  * Returns the paths of the changed fields, also inside structs and arrays. With only the outer name, an operator who
@@ -103,7 +114,7 @@ const difference = Effect.fnUntraced(
 
 const partAt = (value: unknown, path: Path): unknown => path.reduce((part, name) => Object(part)[name], value)
 
-const without = (value: any, [name, ...rest]: Path): unknown => {
+export const without = (value: any, [name, ...rest]: Path): unknown => {
   if (Array.isArray(value)) return value.map((item, i) => (i === name ? without(item, rest) : item))
   const { [name!]: inner, ...others } = Object(value)
   return rest.length === 0 ? others : { ...others, [name!]: without(inner, rest) }
@@ -113,7 +124,7 @@ const without = (value: any, [name, ...rest]: Path): unknown => {
  * Whether a constructor default can explain a changed field: it differs at each call, as the time does, or a deploy has
  * added it, so that the old payload lacks the field.
  */
-const isByDefault = (schema: Schema.Top, old: unknown, next: unknown, path: Path): boolean => {
+export const isByDefault = (schema: Schema.Top, old: unknown, next: unknown, path: Path): boolean => {
   const make = () => partAt(Option.getOrUndefined(schema.makeOption(without(next, path))), path)
   if (typeof path.at(-1) === "number") return false
   const first = make()
@@ -154,7 +165,7 @@ export const encode = (schema: Schema.Constraint, value: unknown): Effect.Effect
 export const make = Effect.fnUntraced(function* (
   schema: Schema.Constraint,
   value: unknown
-): Effect.fn.Return<Omit<Payload, "scheduling">> {
+): Effect.fn.Return<Omit<Payload, "isOtherThan" | "scheduling">> {
   const json = yield* encode(schema, value)
   // The comparison runs in a commit of the run, but only the caller has the services of the Schema.
   const context = yield* Effect.context<never>()

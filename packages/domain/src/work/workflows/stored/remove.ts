@@ -7,6 +7,7 @@
  */
 import * as Arr from "effect/Array"
 import * as Effect from "effect/Effect"
+import type * as Schema from "effect/Schema"
 import { invalidInput } from "../../../backend/errors.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Store } from "../../../stm/store/Store.ts"
@@ -112,8 +113,8 @@ const findRemovable = Effect.fnUntraced(function* (executions: Executions, ref: 
   )
 }, Tx.transact)
 
-/** Returns `false` if there is no such execution. */
-export const removeExecution = Effect.fnUntraced(function* (executions: Executions, ref: Ref) {
+/** Returns `false` if there is no such execution. `schema` is that of its payload. */
+export const removeExecution = Effect.fnUntraced(function* (executions: Executions, ref: Ref, schema?: Schema.Top) {
   const found = yield* findRemovable(executions, ref)
   if (found === undefined) return false
   // Between two transactions, another process may remove the execution, or a new parent may take it over.
@@ -126,7 +127,7 @@ export const removeExecution = Effect.fnUntraced(function* (executions: Executio
   const deleteSome = Effect.gen(function* () {
     yield* checkAncestors(executions, ref)
     if (yield* executions.ended.has(found.key)) yield* markRemoved(executions, ref)
-    return yield* executions.deleteSome(found.key)
+    return yield* executions.deleteSome(found.key, schema)
   })
   while (yield* Tx.transact(deleteSome));
   return true

@@ -11,6 +11,7 @@ import { jsonOf, jsonValue } from "../../../../core/values/JsonValue.ts"
 import type { Value } from "../../../../core/values/Value.ts"
 import type { TxView } from "../../../../stm/kernel/TxView.ts"
 import type { TimedState } from "../JobKeys.ts"
+import { sweepLastValues } from "../LastValues.ts"
 import * as Gates from "../limits/gates.ts"
 import { JobStates } from "./JobStates.ts"
 
@@ -73,8 +74,8 @@ const firstIn = (tx: TxView, start: Key): Key | undefined => tx.peek({ start, en
  * Removes old jobs, and the expired pauses and rate-limit records of groups (`gates.ts`). Does nothing if the queue has
  * a scheduler, the worker that would do this. Returns the time of the next sweep.
  */
-export const sweepJobs = (tx: TxView, name: string, max: number): number => {
-  const cells = new JobStates(name)
+const sweepFinished = (tx: TxView, cells: JobStates, max: number): number => {
+  const { name } = cells
   const laterMillis = tx.nowMillis() + sweepIntervalMillis
   tx.prefetch([cells.scheduler, retentionKey(name)], [])
   if (cells.schedulerOf(tx) !== undefined) return laterMillis
@@ -91,4 +92,12 @@ export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const isInUse = [cells.lists.active, cells.groups.lapses].some((start) => firstIn(tx, start) !== undefined)
   const times = kept.map(([state, keepMillis]) => (cells.nextTimeAfter(tx, state, -1) ?? Infinity) + keepMillis)
   return isInUse ? laterMillis : Math.max(laterMillis, Math.min(...times))
+}
+
+/** Sweeps the finished jobs of a queue, and the last values of its ids. Returns the time of the next sweep. */
+export const sweepJobs = (tx: TxView, name: string, max: number): number => {
+  const cells = new JobStates(name)
+  const pass = sweepLastValues(tx, cells, max)
+  if (pass === "more") return tx.nowMillis()
+  return Math.min(sweepFinished(tx, cells, max), pass === "none" ? Infinity : tx.nowMillis() + sweepIntervalMillis)
 }
