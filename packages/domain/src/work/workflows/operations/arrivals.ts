@@ -105,11 +105,12 @@ export const signalItself = Effect.fnUntraced(function* (
   exit: AnyExit,
   outcome: Outcome
 ) {
-  const [name, at] = [storedNameOf(run, given), yield* run.guard(now)]
-  const coroutine = run.coroutineOf(yield* Effect.fiber)
+  const [name, coroutine] = [storedNameOf(run, given), run.coroutineOf(yield* Effect.fiber)]
   const label = labelOf("signal", name)
   const race = name.startsWith(prefixes.race) ? coroutine.race : undefined
-  const stored = run.journal.get("signal", name)
+  if (race !== undefined && run.unclaimed.holdsWinner({ kind: "signal", name, coroutine }))
+    yield* run.ask({ kind: "signal", name }, race.path)
+  const [at, stored] = [yield* run.guard(now), run.journal.get("signal", name)]
   const cause = Exit.isFailure(exit) ? exit.cause : undefined
   // Take the failures inside the race out of the run's list. If the race has a winner, they are dropped: the winner is
   // final, so no resume may repeat them. If the race has failed, they are stored with its failure.

@@ -71,6 +71,8 @@ export class Coroutine {
   deferred: { readonly reason: Interruption; readonly interrupt: () => void } | undefined
   /** Whether the fiber is one side of any of Effect's races, or of a timeout. */
   isSideOfRace = false
+  /** Whether a defect of another coroutine has caused the latest interruption of this one, or of one that it has forked. */
+  hasMetDefect = false
 
   constructor(
     fiber: AnyFiber,

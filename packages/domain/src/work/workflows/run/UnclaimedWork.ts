@@ -11,6 +11,7 @@
  * - Its branch has lost, inside a step. The step may restart, and end that branch earlier.
  * - An operator has released it (`stored/release.ts`).
  * - It followed an outcome which a resume has reset or kept, and the run has come to that outcome.
+ * - It is the cleanup after a defect, and this run has no such defect.
  * - It is the step of a taken patch, and the run has come to what follows the patch.
  */
 import * as Context from "effect/Context"
@@ -27,7 +28,7 @@ import {
   knownLabels,
   labelOfWork
 } from "../stored/begunWork.ts"
-import { type Entry, isFailure, isTimer, type Kind, labelIn, splitLabel } from "../stored/entries.ts"
+import { type Entry, isFailure, isTimer, type Kind, labelIn, prefixes, splitLabel } from "../stored/entries.ts"
 import { givenNamesOf, waitNameOf } from "../stored/givenNames.ts"
 import type { Coroutine } from "./Coroutine.ts"
 import type { Patches } from "./Patches.ts"
@@ -39,10 +40,16 @@ interface Run extends RunState {
   readonly uses: ReadonlyMap<string, number>
 }
 
-export const isInCleanup = ({ fiber, parent, step }: Coroutine, counts?: (exit: AnyExit) => boolean): boolean => {
-  const outer = parent ?? step?.coroutine
-  return isCleaningUp(fiber, counts) || (outer !== undefined && isInCleanup(outer, counts))
+type ExitTest = (exit: AnyExit, coroutine: Coroutine) => boolean
+
+export const isInCleanup = (coroutine: Coroutine, counts: ExitTest = Exit.isFailure): boolean => {
+  const outer = coroutine.parent ?? coroutine.step?.coroutine
+  const isOwn = isCleaningUp(coroutine.fiber, (exit) => counts(exit, coroutine))
+  return isOwn || (outer !== undefined && isInCleanup(outer, counts))
 }
+
+/** What the guard needs of a wait or a race. */
+type Asked = Pick<Wait, "coroutine" | "kind" | "name">
 
 /** A sleep is stored as a step or as a signal, depending on `InMemoryThreshold`. */
 const keyOf = (label: string): string => (isTimer(splitLabel(label)[1]) ? waitNameOf(label) : label)
@@ -68,7 +75,14 @@ export class UnclaimedWork {
     this.run = run
   }
 
-  private phaseOf(coroutine: Coroutine | undefined, counts?: (exit: AnyExit) => boolean): string | undefined {
+  /** Whether a deploy may remove the cause of a cleanup. A typed error is no bug, unless it may wait for a resume. */
+  private readonly isDefect: ExitTest = (exit, { hasMetDefect }) =>
+    Exit.hasDies(exit) ||
+    (Exit.hasFails(exit)
+      ? Context.get(this.run.instance.workflow.annotations, SuspendOnFailure)
+      : Exit.isFailure(exit) && hasMetDefect)
+
+  private phaseOf(coroutine: Coroutine | undefined, counts?: ExitTest): string | undefined {
     const { state } = this.run
     if (state._tag === "finalizing") return state.compensates
     if (state._tag === "running") return coroutine && isInCleanup(coroutine, counts) ? inCleanup : inFunction
@@ -77,18 +91,17 @@ export class UnclaimedWork {
 
   /** Records where work begins, unless that is the function's own code. A crash may lose the event that also says so. */
   noteStart(kind: Kind, name: string, coroutine: Coroutine): void {
-    const { instance, journal, nowMillis } = this.run
-    // Fixed code need not come to the cleanup after a bug. A typed error is no bug, unless it may wait for a resume.
-    const halts = Context.get(instance.workflow.annotations, SuspendOnFailure)
-    const mayBeFixed = (exit: AnyExit) => Exit.isFailure(exit) && (halts || Exit.hasDies(exit) || !Exit.hasFails(exit))
-    const [{ path }, phase] = [coroutine, this.phaseOf(coroutine, mayBeFixed) ?? inFunction]
+    const [{ journal, nowMillis }, { path }, label] = [this.run, coroutine, labelOfWork(kind, name)]
+    const followsDefect = isInCleanup(coroutine, this.isDefect)
+    // Each replay comes to the cleanup after a typed error, so that counts as the function's own code.
+    const phase =
+      this.phaseOf(coroutine, (exit) => Exit.isFailure(exit) && (followsDefect || !Exit.hasFails(exit))) ?? inFunction
     // The entry of a step shows the other phases.
-    const isPhaseKnown = phase === inFunction || (kind === "step" && phase !== inCleanup)
-    const label = labelOfWork(kind, name)
+    const isPhaseKnown = phase === inFunction || (kind === "step" && phase !== inCleanup && !followsDefect)
     if (isPartOfRetry(label) || (path.length === 0 && isPhaseKnown)) return
     const { at, value } = journal.get("awaited", label) ?? { at: nowMillis, value: null }
-    if (value?.around === undefined)
-      journal.put("awaited", label, { at, value: { ...value, phase, around: path.map(labelIn) } }, "later")
+    const place = { phase, around: path.map(labelIn), ...(followsDefect && { followsDefect }) }
+    if (value?.around === undefined) journal.put("awaited", label, { at, value: { ...value, ...place } }, "later")
     // After a kill, nothing else shows that the steps around it have begun.
     for (const outer of path.map(labelIn))
       if (!journal.has("awaited", outer)) journal.put("awaited", outer, { at: nowMillis, value: null }, "later")
@@ -113,7 +126,7 @@ export class UnclaimedWork {
       this.run.journal.put("awaited", label, { ...entry, value: { ...entry.value, isOffPath: false } }, "later")
   }
 
-  /** Called when the code asks for a sleep or a signal. If it may be held back, `review` decides later. */
+  /** Called for a sleep, a signal or the end of a race. If it may be held back, `review` decides later. */
   noteAsked(wait: Wait): void {
     if (this.isNew(wait) && (this.unclaimed ?? this.all).length > 0) this.held.add(wait)
     else this.begin(wait)
@@ -130,33 +143,42 @@ export class UnclaimedWork {
     if (clock !== undefined) this.run.journal.put("clock", wait.name, clock, "later")
     this.newClocks.delete(wait.name)
     this.held.delete(wait)
-    this.noteStart(wait.kind, wait.name, wait.coroutine)
+    if (!wait.name.startsWith(prefixes.race)) this.noteStart(wait.kind, wait.name, wait.coroutine)
   }
 
-  private isNew({ kind, name }: Wait): boolean {
+  /** A new race may have old work inside, so only its end is held back. */
+  holdsWinner(race: Asked): boolean {
+    return this.isNew(race) && this.passedOver(race.coroutine).length > 0
+  }
+
+  private isNew({ kind, name }: Asked): boolean {
     const label = labelOfWork(kind, name)
     if (this.unclaimed?.length === 0 || isPartOfRetry(label) || this.isMarked("added", label)) return false
+    if (name.startsWith(prefixes.race)) return !this.run.journal.has("signal", name)
     return !(this.known ??= new Set(knownLabels(this.run.journal).map(keyOf))).has(keyOf(label))
   }
 
   /** Returns the labels of the unclaimed work that holds back a wait, the earliest first. */
   holding(wait: Wait): ReadonlyArray<string> {
     if (!this.isNew(wait)) return []
-    const place = `${this.phaseOf(wait.coroutine)} ${wait.coroutine.path}`
+    const place = `${this.phaseOf(wait.coroutine)} ${isInCleanup(wait.coroutine, this.isDefect)} ${wait.coroutine.path}`
     if (!this.holdings.has(place)) this.holdings.set(place, this.passedOver(wait.coroutine))
     return this.holdings.get(place)!
   }
 
   /** Returns the labels of the unclaimed work that holds back a coroutine. Default: the function itself. */
-  passedOver(coroutine?: Coroutine): ReadonlyArray<string> {
+  passedOver(coroutine?: Coroutine, counts: (work: Begun) => boolean = () => true): ReadonlyArray<string> {
+    if (this.unclaimed?.some((it) => counts(it) && !this.isClaimed(it)) === false) return []
     const [here, phase] = [coroutine?.path.map(labelIn) ?? [], this.phaseOf(coroutine)]
     // The work inside another step or race that the run has come to is the business of that one.
     const isElsewhere = (outer: string) => !here.includes(outer) && this.run.patches.reached.hasLabel(outer)
-    const holds = ({ around, phase: began }: Begun) =>
+    const hasDefect = coroutine !== undefined && isInCleanup(coroutine, this.isDefect)
+    const holds = ({ around, followsDefect, phase: began }: Begun) =>
+      (hasDefect || !followsDefect) &&
       (began === phase || (began === inFunction && phase === inCleanup)) &&
       !around.some(isElsewhere) &&
       !this.nondeterministic.has(around.findLast((it) => here.includes(it) && it.startsWith("step ")) ?? "")
-    return [...new Set(this.all.flatMap((it) => (holds(it) ? it.label : [])))]
+    return [...new Set(this.all.flatMap((it) => (counts(it) && holds(it) ? it.label : [])))]
   }
 
   get all(): ReadonlyArray<Begun> {

@@ -499,6 +499,7 @@ export class WorkflowRun implements RunState {
   private remove(wait: Wait, headStart: HeadStart | undefined): void {
     this.waits.delete(wait.id)
     this.unclaimed.held.delete(wait)
+    if (isCancelled(wait)) for (const each of wait.coroutine.ancestry) each.hasMetDefect = hasMetDefect(wait)
     // The cleanup of that branch may outlast the run.
     if (wait.coroutine.step !== undefined && isCancelled(wait))
       this.unclaimed.noteLoss(labelOfWork(wait.kind, wait.name), wait.coroutine)
@@ -543,8 +544,13 @@ export class WorkflowRun implements RunState {
    */
   skip(wait: Wait): void {
     this.skipped.push(wait.label)
-    this.remove(wait, undefined)
     for (const compensation of wait.compensations) compensation.hasSkipped = true
+    this.pass(wait)
+  }
+
+  /** Ends a wait that needs no outcome, and leaves no event. */
+  pass(wait: Wait): void {
+    this.remove(wait, undefined)
     wait.resume(Effect.succeed({ at: this.nowMillis, value: { value: null } }))
   }
 

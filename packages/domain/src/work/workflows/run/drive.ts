@@ -43,6 +43,7 @@ const dryDecisions = new Set<Decision["_tag"]>([
   "deliver",
   "drop",
   "skip",
+  "pass",
   "discardEvent",
   "skipEvents",
   "interruptCoroutine",
@@ -205,6 +206,8 @@ const applyDecision = (run: WorkflowRun, fiber: AnyFiber, decision: Decision): A
       return run.drop(decision.wait, decision.isLogged)
     case "skip":
       return run.skip(decision.wait)
+    case "pass":
+      return run.pass(decision.wait)
     case "abort":
       decision.wait.state = { _tag: "aborting" }
       run.giveUp(decision.wait)

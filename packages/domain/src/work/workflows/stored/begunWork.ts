@@ -12,6 +12,7 @@ export interface Begun {
   readonly entry: Entry
   /** What has begun it: the function, its cleanup after a failure, a handler of its interrupt, or a compensation. */
   readonly phase: string
+  readonly followsDefect: boolean
   /** The labels of the steps and races around it, the outermost first. */
   readonly around: ReadonlyArray<string>
 }
@@ -105,7 +106,7 @@ export const begunWork = (
       const phase = entry.compensates ?? (entry.isAfterInterrupt ? afterInterrupt : (place?.phase ?? inFunction))
       // After a deploy, the work may have ended in another step than it has begun in.
       const isInFinished = [around, places.get(label)].some((it) => it?.some(isFinished))
-      return isInFinished ? [] : { ...each, phase, around: around ?? [] }
+      return isInFinished ? [] : { ...each, phase, followsDefect: place?.followsDefect === true, around: around ?? [] }
     })
     .sort((a, b) => a.entry.at - b.entry.at)
 }

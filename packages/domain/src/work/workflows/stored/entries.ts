@@ -163,13 +163,14 @@ export interface Values {
    * Only for deploys: a run has paused in this wait, which has no other entry before its end. The name is the label
    * of a signal, a race, an item in another store, or a step that waits for data. A run that fails, or whose worker
    * stops, adds further labels (`startedSteps.ts`), and so does a resume. For work that has begun inside a step, a race
-   * or a handler, the value says where, and whether its branch has lost (`UnclaimedWork.ts`). `isOffPath`: the code need
-   * not come to it. `renamedTo`: its label in the code (`release.ts`). Under `ofPayload`, it has the `members` of the
-   * payload, and under `ofStall` the `stall`.
+   * or a handler, the value says where, whether it cleans up after a defect, and whether its branch has lost
+   * (`UnclaimedWork.ts`). `isOffPath`: the code need not come to it. `renamedTo`: its label in the code (`release.ts`).
+   * Under `ofPayload`, it has the `members` of the payload, and under `ofStall` the `stall`.
    */
   readonly awaited: null | {
     readonly phase?: string
     readonly around?: ReadonlyArray<string>
+    readonly followsDefect?: boolean
     readonly hasLost?: boolean
     readonly isOffPath?: boolean
     readonly renamedTo?: string

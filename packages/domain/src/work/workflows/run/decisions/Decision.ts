@@ -27,8 +27,11 @@ type InterruptExecution =
   | { readonly _tag: "releaseAll" | "interruptFunction" | "stall" }
   | { readonly _tag: "skip"; readonly wait: Wait }
 
-/** Fails the job, because the code has passed over other work to come to this wait. */
-type StallAtNew = { readonly _tag: "stallAtNew"; readonly wait: Wait }
+/**
+ * `stallAtNew` fails the job, because the code has passed over other work to come to this wait. `pass` lets a race store
+ * its winner, once that is no longer so.
+ */
+type HoldBack = { readonly _tag: "stallAtNew" | "pass"; readonly wait: Wait }
 
 type Advance = { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> } | { readonly _tag: "readInbox" }
 
@@ -41,7 +44,7 @@ type Stay = { readonly _tag: "wait" | "lend"; readonly untilMillis: number }
 /** Ends the run. After `handOver`, the next run is due immediately. */
 type EndRun = { readonly _tag: "suspend" | "handOver" }
 
-export type Decision = EndWait | Diverge | Cancel | InterruptExecution | StallAtNew | Advance | Stay | EndRun
+export type Decision = EndWait | Diverge | Cancel | InterruptExecution | HoldBack | Advance | Stay | EndRun
 
 /** Returns a decision that waits until this time, unless it has passed. */
 export const waitUntil = (run: WorkflowRun, untilMillis: number): Decision | undefined =>

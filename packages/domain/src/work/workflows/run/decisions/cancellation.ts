@@ -47,6 +47,15 @@ export const cancelWaits = (run: WorkflowRun, waits: ReadonlyArray<Wait>, isLogg
 }
 
 /**
+ * For an idle run. The history says that a pending wait was interrupted (`cancelled`), but nothing is going to interrupt
+ * it in this run. So the code has changed, and the stored event is discarded.
+ */
+export const discardCancellation = ({ history, waits }: WorkflowRun): Decision | undefined => {
+  const wait = waits.values().find(({ id }) => history.eventOf(id) !== undefined)
+  return wait && { _tag: "discardEvent", wait }
+}
+
+/**
  * Inside `withCompensation`, the interrupt of a fiber is deferred (`CompensationLog.ts`). This delivers it once neither
  * the fiber nor its descendants have a wait left, and none of them is about to register a compensation.
  */

@@ -11,7 +11,7 @@
  * 5. `startWork.ts`: start steps, children and queued items.
  * 6. `waitOrSuspend.ts`: wait in this process, or suspend.
  *
- * If the run must leave its worker, `drain.ts` overrides a decision to start work or to wait.
+ * Inside a step that has restarted, `slowBranches.ts` may delay a delivery. If the run must leave its worker, `drain.ts` overrides a decision to start work or to wait.
  */
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { cancelWaits, deliverDeferredInterrupt } from "./cancellation.ts"
@@ -21,6 +21,7 @@ import { holdBack } from "./holdBack.ts"
 import { interruptExecution } from "./interruptExecution.ts"
 import type { Decision } from "./Decision.ts"
 import { catchUpWithHistory, replayNextEvent, unrecordedWaits } from "./replay.ts"
+import { waitForSlowBranch } from "./slowBranches.ts"
 import { startWork } from "./startWork.ts"
 import { waitOrSuspend } from "./waitOrSuspend.ts"
 
@@ -42,7 +43,8 @@ const firstDecision = (run: WorkflowRun): Decision => {
 }
 
 export const decide = (run: WorkflowRun): Decision => {
-  const decision = firstDecision(run)
+  const first = firstDecision(run)
+  const decision = (first._tag === "deliver" && waitForSlowBranch(run, first.wait, first.entry)) || first
   const isLeaving = run.mustLeave && run.state._tag !== "collecting"
   return isLeaving && (decision._tag === "start" || decision._tag === "wait") ? drain(run, decision) : decision
 }

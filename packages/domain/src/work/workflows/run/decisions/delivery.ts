@@ -94,14 +94,6 @@ export const deliverSignal = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Dec
       waitUntil(run, headStartEnd(run, stepsWithHeadStart[0], wait, entry.at))
     )
   }
-  // A step that restarts repeats its calls and timers. Meanwhile a later signal must not end the branch that has yet to
-  // come back to its nested work, or that work would look removed.
-  const isBehind =
-    wait.coroutine.step !== undefined &&
-    [...run.waits.values()].some((step) => waitsInMemory(run, step)) &&
-    run.unclaimed.passedOver(wait.coroutine).length > 0
-  const pause = isBehind ? waitUntil(run, run.lastEventMillis + run.shared.settleMillis) : undefined
-  if (pause !== undefined) return startWork(run, waits) ?? pause
   // A fiber that waits in memory may wake up and ask for an earlier signal, which must be delivered first.
   const mayBeOvertaken = waitsInMemory(run, wait.coroutine.step) && hasUndelivered(run, entry.at)
   return (

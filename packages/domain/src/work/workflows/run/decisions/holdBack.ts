@@ -2,6 +2,7 @@
  * Stalls an execution once new work is held back (`UnclaimedWork.ts`), and nothing can claim the old work any more. A
  * worker with other code continues the execution, and so does a release (`stored/release.ts`).
  */
+import { prefixes } from "../../stored/entries.ts"
 import { hasFault, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { fiberWaitMillis } from "./blockedFibers.ts"
@@ -14,6 +15,8 @@ const isHeldBack = (run: WorkflowRun, wait: Wait): boolean =>
   wait.work ? canStart(run, wait) && run.unclaimed.holding(wait).length > 0 : run.unclaimed.held.has(wait)
 
 export const holdBack = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
+  const free = waits.find((it) => it.name.startsWith(prefixes.race) && !run.unclaimed.held.has(it))
+  if (free !== undefined && !run.journal.has("signal", free.name)) return { _tag: "pass", wait: free }
   const wait = waits.find((each) => isHeldBack(run, each))
   if (wait === undefined) return undefined
   // Other steps finish first. A stall would cut them off, and their code may claim the work. So may the code behind a wait

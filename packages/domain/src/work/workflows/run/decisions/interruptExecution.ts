@@ -6,6 +6,7 @@
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { waitForFibers, waitForFinishedSteps } from "./blockedFibers.ts"
+import { discardCancellation } from "./cancellation.ts"
 import type { Decision } from "./Decision.ts"
 import { canStart, isUnstarted, unfinishedSteps } from "./waitStatus.ts"
 
@@ -33,6 +34,7 @@ export const interruptExecution = (run: WorkflowRun, waits: ReadonlyArray<Wait>)
   if (_tag !== "stopping" && _tag !== "collecting") return undefined
   if (_tag === "stopping" && run.owned.namesIn("running").length > 0) return { _tag: "releaseAll" }
   if (unfinishedSteps(run).length > 0) return undefined
-  const last = run.compensationLog.missing.length > 0 ? "stall" : _tag === "stopping" ? "interruptFunction" : "suspend"
-  return waitForFibers(run) ?? waitForFinishedSteps(run) ?? skipNewStep(run, waits) ?? { _tag: last }
+  const next = waitForFibers(run) ?? waitForFinishedSteps(run) ?? skipNewStep(run, waits)
+  if (run.compensationLog.missing.length > 0) return next ?? discardCancellation(run) ?? { _tag: "stall" }
+  return next ?? { _tag: _tag === "stopping" ? "interruptFunction" : "suspend" }
 }

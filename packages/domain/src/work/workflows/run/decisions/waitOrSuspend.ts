@@ -7,6 +7,7 @@ import type { Wait } from "../Wait.ts"
 import { wakesByItself } from "../Coroutine.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
 import { fiberWaitMillis, preventsSuspension, waitsInMemory } from "./blockedFibers.ts"
+import { discardCancellation } from "./cancellation.ts"
 import { type Decision, waitUntil } from "./Decision.ts"
 import { faultToReport, firstDue, isInFlight } from "./waitStatus.ts"
 
@@ -109,10 +110,8 @@ export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Dec
   const isBusy = waits.some((wait) => isInFlight(run, wait)) || absent.some(preventsSuspension)
   if (isBusy || (absent.length > 0 && run.waits.size === 0 && waitsInMemory(run)))
     return { _tag: "wait", untilMillis: dueMillis }
-  // The history says that a pending wait was interrupted (`cancelled`), but nothing is going to interrupt it in this
-  // run. So the code has changed, and the stored event is discarded.
-  const cancelled = [...run.waits.values()].find(({ id }) => run.history.eventOf(id) !== undefined)
-  if (cancelled !== undefined) return { _tag: "discardEvent", wait: cancelled }
+  const discard = discardCancellation(run)
+  if (discard !== undefined) return discard
   if (!hasPermit(run) && staysForSleep(run, dueMillis)) return { _tag: "wait", untilMillis: dueMillis }
   const stayMillis = lingerMillis(run)
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
