@@ -112,10 +112,10 @@ export class UnclaimedWork {
 
   /** Records that the branch which began some work was interrupted, unless its whole step was. */
   noteLoss(label: string, { step }: Coroutine): void {
-    const { journal, state, waits } = this.run
+    const { journal, waits } = this.run
     const entry = journal.get("awaited", label)
     const goesOn = [...waits.values()].some((wait) => wait === step && wait.state._tag === "running")
-    if (goesOn && state._tag !== "closed" && entry !== undefined)
+    if (goesOn && entry !== undefined)
       journal.put("awaited", label, { ...entry, value: { ...entry.value, hasLost: true } }, "later")
   }
 
@@ -198,13 +198,15 @@ export class UnclaimedWork {
     return uses.has(label) || (!isSuccess && patches.reached.hasLabel(label))
   }
 
+  /** Whether some work is marked as removed, is released as gone, or has lost inside a step. */
+  isLeft(label: string): boolean {
+    const { hasLost, isOffPath, renamedTo = label } = this.run.journal.get("awaited", label)?.value ?? {}
+    return this.isMarked("removed", renamedTo) || hasLost === true || isOffPath === true
+  }
+
   private isExempt({ around, entry, kind, label, phase }: Begun): boolean {
     const { journal, patches } = this.run
-    const isLeft = (it: string) => {
-      const place = journal.get("awaited", it)?.value
-      return this.isMarked("removed", place?.renamedTo ?? it) || place?.hasLost || place?.isOffPath
-    }
-    if ([label, ...around].some(isLeft)) return true
+    if ([label, ...around].some((it) => this.isLeft(it))) return true
     const patch = givenNamesOf(label).flatMap((name) => journal.get("patch", name)?.value || [])[0]
     if (patch !== undefined && patches.reached.mayHaveAny(patch.next)) return true
     return (this.resets ??= this.findResets()).some(([reset, fromMillis, untilMillis]) => {

@@ -13,8 +13,9 @@ import { current } from "./play.ts"
  * - 8539, 8743: in a restarted step, a stored signal ends a branch that has yet to come back to its work.
  * - 5534, 10789: a bug starts a child in a cleanup, to which the fixed code does not come.
  * - 6144, 9184: a renamed race ends without waiting.
+ * - 725: work that is released as gone holds up its side of a race.
  */
-const seeds = [2635, 3419, 3861, 8539, 8743, 5534, 10789, 6144, 9184]
+const seeds = [725, 2635, 3419, 3861, 8539, 8743, 5534, 10789, 6144, 9184]
 const knownSeeds = process.env["WEFT_HISTORIES"] === undefined ? seeds : []
 
 it("no deploy harms a random workflow, and the check tells beforehand", { timeout: 7_200_000 }, () =>

@@ -12,7 +12,7 @@ const journalOf = (entries: Entries) =>
   new Journal(
     Object.entries({ "start ": { at: 10, value: {} }, ...entries }).map(([label, entry]) => [
       ["Order", "id", ...splitLabel(label)],
-      { at: 20, value: null, ...entry }
+      Object.assign({ at: 20, value: null }, entry)
     ])
   )
 

@@ -9,10 +9,10 @@ import { fiberWaitMillis } from "./blockedFibers.ts"
 import { type Decision, waitUntil } from "./Decision.ts"
 import { deliverSignal } from "./delivery.ts"
 import { startWork } from "./startWork.ts"
-import { canStart, isWorking } from "./waitStatus.ts"
+import { isWorking } from "./waitStatus.ts"
 
 const isHeldBack = (run: WorkflowRun, wait: Wait): boolean =>
-  wait.work ? canStart(run, wait) && run.unclaimed.holding(wait).length > 0 : run.unclaimed.held.has(wait)
+  wait.work ? run.unclaimed.holding(wait).length > 0 : run.unclaimed.held.has(wait)
 
 export const holdBack = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Decision | undefined => {
   const free = waits.find((it) => it.name.startsWith(prefixes.race) && !run.unclaimed.held.has(it))

@@ -5,7 +5,7 @@
  * The history has an event only where the order could differ. A sequential step, which ran while nothing else was
  * pending, has none. After a deploy, the code's waits may also differ from those in the history.
  */
-import { labelOf, type Path } from "../../stored/entries.ts"
+import { labelIn, labelOf, type Path } from "../../stored/entries.ts"
 import { idOf, type StoredEvent } from "../History.ts"
 import { isCancelled, type Wait } from "../Wait.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
@@ -76,9 +76,12 @@ export const catchUpWithHistory = (run: WorkflowRun, unrecorded: ReadonlyArray<W
   // Don't restart a stopped child here. The later events may stop it again, its end would wake the execution
   // for another replay, and that replay would restart it once more.
   const added = unrecorded.filter(({ name }) => run.owned.stateOf(name) !== "stopped")
+  // No step leads to work that is gone. A step that ended while the run waited for one would get no event.
+  const isGone = history.next.path.some((segment) => run.unclaimed.isLeft(labelIn(segment)))
   return (
     startWork(run, added) ??
     skipNewStep(run, unrecorded) ??
+    (isGone ? { _tag: "skipEvents", until: history.next.position + 1 } : undefined) ??
     (isBusy ? waitUntil(run, run.lastEventMillis + run.shared.settleMillis) : undefined) ?? {
       _tag: "skipEvents",
       until: later.position
