@@ -161,7 +161,7 @@ export const orderLaws: ReadonlyArray<Law> = [
       for (const [i, [value, isRefused, prefix]] of rows.entries()) {
         // The casts are right, because each row has a Schema of keys, and a prefix of these.
         const read = DSet.make(`mixed-${i}`, { value: value as Schema.Codec<unknown, string> }).values({
-          prefix: prefix as any,
+          ...(prefix !== undefined && { prefix: prefix as any }),
           reverse: true
         })
         const outcome = yield* Effect.match(read, { onFailure: ({ message }) => message, onSuccess: () => "" })
