@@ -1,7 +1,11 @@
 /** The `retry` and `onDead` of a worker must behave alike for each kind of work, on a store and in a typed client. */
 import { Context, Data, Effect, Schedule, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DJobs, DTopic } from "@weft/domain"
+import { DCounter, DJobs, DTopic, Partitions } from "@weft/domain"
+import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
+import { storeError } from "@weft/domain/internal/errors"
+import { CommitUnknown } from "@weft/domain/StoreError"
+import * as Sim from "@weft/domain/testing/Sim"
 import type { Step } from "../outages/table.ts"
 import { inThreads } from "./simulatedThreads.ts"
 import { endSessions, note } from "./rows.ts"
@@ -245,6 +249,27 @@ describe.each(places)("$way, $side", ({ side, way }) => {
     way === "items"
   )
 
+  test(
+    "`onDead` writes once if the reply to its commit is lost",
+    function* ({ site }) {
+      const lost = storeError(new CommitUnknown({ message: "The reply was lost.", client: "", sequence: 0 }))
+      let calls = 0
+      const loseReply = Effect.sync(() => {
+        if (calls++ === 0)
+          site.afterCommit = Effect.suspend(() => (site.afterCommit = Effect.void) && Effect.fail(lost))
+      })
+      site.start(({ work }) =>
+        site.kind.worker(work, () => fail(), {
+          retry: spaced(0, 0),
+          onDead: () => Effect.andThen(paid.add(1), loseReply)
+        })
+      )
+      yield* Effect.andThen(site.put("a"), Effect.sleep("20 seconds"))
+      expect(yield* site.run(paid.get)).toBe(1)
+    },
+    side === "local" && isItem
+  )
+
   test("an invalid option stops the worker", function* (stage) {
     for (const options of [{ retry: { times: 3 } }, { onDead: "log" }])
       expect(yield* stage.start(() => Effect.void, options).outcome()).toContain("InvalidInput")
@@ -315,4 +340,22 @@ describe.each(["local", "remote"] as const)("a worker of jobs, %s", (side) => {
       expect(stage.backoffs).toEqual([3, 3])
     })
   })
+})
+
+it("a worker of partitions runs its `retry` and `onDead` in the partition of each job", async () => {
+  class Shards extends Partitions.Service<Shards>()("Shards", { count: 2, backend: () => MemoryBackend.layer() }) {}
+  const [jobs, attempts] = [
+    DJobs.make("work", { value: Schema.Int }),
+    DCounter.make("attempts", { partitionBy: "local" })
+  ]
+  const worker = Shards.worker(jobs, () => fail(), {
+    retry: (times) => Schedule.recurs(times),
+    onDead: (_, job) => attempts.add(job.attempts)
+  })
+  const added = Effect.forEach([0, 1], (index) => Effect.provide(jobs.add(index + 1), Shards.at(index)))
+  const program = added.pipe(
+    Effect.andThen(Effect.timeoutOption(worker, "5 seconds")),
+    Effect.andThen(Shards.all(attempts.get))
+  )
+  expect(await Sim.make().run(Effect.provide(program, Shards.layer))).toEqual([2, 3])
 })

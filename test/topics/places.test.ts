@@ -1,5 +1,5 @@
 /** The worker of a subscription in a named store, a partition and a tenant, and the locks that its user gets. */
-import { Effect, Layer, Schema, SchemaGetter, type Scope } from "effect"
+import { Effect, Layer, Schedule, Schema, SchemaGetter, type Scope } from "effect"
 import { expect, it } from "vitest"
 import * as InprocBackend from "@weft/backends/InprocBackend"
 import { Coordination, DCounter, DTopic, Lock, Partitions, Store, Tenants } from "@weft/domain"
@@ -40,6 +40,21 @@ it("works in a partition, and its handler may write to all partitions", async ()
   const count = Shards.all(DCounter.make("count", { partitionBy: "local" }).add(1))
   const program = Effect.provide(withTwoWorkers(topic, count), Shards.get("ada"))
   expect(await run(Effect.provide(program, Shards.layer))).toEqual(inOrder)
+})
+
+it("lets its `retry` read a setting of another store", async () => {
+  const [topic, times] = [DTopic.make("news", { value: Schema.Int }), DCounter.make("times", { store: Shared })]
+  const program = Effect.gen(function* () {
+    const { deadLetters, worker } = yield* topic.subscribe("mail")
+    yield* Effect.all([times.add(2), topic.publish(1)])
+    const retry = () => Effect.map(times.get, Schedule.recurs)
+    yield* Effect.timeoutOption(
+      worker(() => Effect.fail("no"), { retry }),
+      "1 second"
+    )
+    return yield* deadLetters()
+  })
+  expect(await run(Effect.provide(program, [Store.layerMemory, Shared.layerMemory]))).toMatchObject([{ deliveries: 3 }])
 })
 
 it("shares its lock with no mutex, election or tree of the application", async () => {

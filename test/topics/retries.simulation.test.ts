@@ -2,7 +2,7 @@
 import { Array, Data, type Duration, Effect, Fiber, Option, Schedule, Schema, type Scope } from "effect"
 import { describe, expect, it } from "vitest"
 import { DTopic } from "@weft/domain"
-import { InspectTopics, skipMessage } from "@weft/domain/internal"
+import { InspectTopics, isUnderLock, skipMessage } from "@weft/domain/internal"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { outcomeOf } from "../leases/Site.ts"
 import { type Handler, news, Replicas, type Side, sides } from "./Replicas.ts"
@@ -284,6 +284,14 @@ describe.each(sides)("a worker %s", (side) => {
     for (let i = 0; i < 11; i++) site.replica(side, killsIfNegative, { retry: Schedule.forever, onDead })
     yield* Effect.sleep("12 minutes")
     expect(deaths).toEqual([[-1, { deliveries: 10, failure: crashed }]])
+  })
+
+  test("runs `retry` outside its lock, and `onDead` too unless that stores the letter", function* (site) {
+    const locked: Array<boolean> = []
+    const look = () => Effect.withFiber((fiber) => Effect.sync(() => locked.push(isUnderLock(fiber))))
+    site.replica(side, failsIfNegative, { retry: () => Effect.as(look(), Schedule.recurs(0)), onDead: look })
+    yield* site.after(site.publish(-1))
+    expect(locked).toEqual([false, side === "on a store"])
   })
 
   test("retries by default if its schedule throws, and refuses what is no schedule", function* (site) {

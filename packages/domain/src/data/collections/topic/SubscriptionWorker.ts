@@ -121,6 +121,8 @@ export class SubscriptionWorker<M extends Positioned> {
   private readonly source: Source<M>
   /** The context inside the lock, while the slot runs. */
   private locked!: Context.Context<any>
+  /** The context outside of it, for `retry` and a client's `onDead`, which may call a partition. */
+  private unlocked!: Context.Context<any>
   /** The ambient fence of the running handler. */
   private ambient!: AmbientFence
   private readonly options: SubscriptionOptions | undefined
@@ -174,6 +176,7 @@ export class SubscriptionWorker<M extends Positioned> {
     return Effect.contextWith((unlocked: Context.Context<any>) => {
       const active = Effect.contextWith((locked: Context.Context<any>) => {
         this.locked = locked
+        this.unlocked = unlocked
         return fencingWrites(slot, unlocked, fencesIn(locked).at(-1)!).pipe(
           Effect.catchTag("StandBy", Effect.succeed),
           Effect.ensuring(this.lastSettlement())
@@ -199,7 +202,9 @@ export class SubscriptionWorker<M extends Positioned> {
   private fail(held: HeldMessage<M>, cause: Cause.Cause<unknown>): void {
     let decided: DeliveryEvent | undefined
     const settle = Effect.flatMap(
-      Effect.suspend(() => (decided ? Effect.succeed(decided) : this.retries.after(held, cause))),
+      Effect.suspend(() =>
+        decided ? Effect.succeed(decided) : Effect.setContext(this.retries.after(held, cause), this.unlocked)
+      ),
       (event) => this.record(held.message, (decided = event))
     )
     this.unsettled = { session: held.session, settle }
@@ -211,7 +216,8 @@ export class SubscriptionWorker<M extends Positioned> {
     const [{ bury, label, record }, { position }, onDead] = [this.source, message, this.options?.onDead]
     if (event._tag !== "Dead" || onDead === undefined) return record(position, event)
     const call = () => onDead(message, { deliveries: event.deliveries, failure: event.error })
-    return Effect.flatMap(runOnDead(`${label}: message ${idOf(position)}`, call, bury?.(position, event)), (isStored) =>
+    const run = runOnDead(`${label}: message ${idOf(position)}`, call, bury?.(position, event))
+    return Effect.flatMap(bury ? run : Effect.setContext(run, this.unlocked), (isStored) =>
       isStored ? Effect.void : record(position, event)
     )
   }
