@@ -1,7 +1,7 @@
 /** The `retry` and `onDead` of a worker must behave alike for each kind of work, on a store and in a typed client. */
 import { Context, Data, Effect, Schedule, Schema } from "effect"
 import { describe, expect, it } from "vitest"
-import { DCounter, DJobs, DTopic, Partitions } from "@weft/domain"
+import { DCounter, DJobs, DTopic, Migrations, Partitions } from "@weft/domain"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { storeError } from "@weft/domain/internal/errors"
 import { CommitUnknown } from "@weft/domain/StoreError"
@@ -239,12 +239,12 @@ describe.each(places)("$way, $side", ({ side, way }) => {
     "a retry without a backoff comes before the backlog",
     function* (stage) {
       const seen: Array<string> = []
-      yield* stage.site.put(...Array.from({ length: 40 }, (_, i) => (i === 30 ? "b" : "a")))
+      yield* stage.site.put(...Array.from({ length: 200 }, (_, i) => (i === 150 ? "b" : "a")))
       stage.start((value, n) => note(seen, value, value === "b" && n === 1 ? fail() : Effect.void), {
         retry: spaced(0, 1)
       })
       yield* Effect.sleep("5 seconds")
-      expect(seen.slice(29, 33)).toEqual(["a", "b", "b", "a"])
+      expect(seen.slice(149, 153)).toEqual(["a", "b", "b", "a"])
     },
     way === "items"
   )
@@ -266,6 +266,17 @@ describe.each(places)("$way, $side", ({ side, way }) => {
       )
       yield* Effect.andThen(site.put("a"), Effect.sleep("20 seconds"))
       expect(yield* site.run(paid.get)).toBe(1)
+    },
+    side === "local" && isItem
+  )
+
+  test(
+    "work that a reset has removed is not dead",
+    function* (stage) {
+      stage.start(() => Effect.delay(fail(), "2 seconds"), { retry: spaced(0, 0), onDead: stage.onDead })
+      yield* Effect.andThen(stage.put("a"), Effect.delay(stage.site.run(Migrations.reset()), "1 second"))
+      yield* Effect.sleep("5 seconds")
+      expect([stage.times.length, stage.deaths]).toEqual([1, []])
     },
     side === "local" && isItem
   )
