@@ -273,10 +273,10 @@ describe.each(places)("$way, $side", ({ side, way }) => {
   test(
     "work that a reset has removed is not dead",
     function* (stage) {
-      stage.start(() => Effect.delay(fail(), "2 seconds"), { retry: spaced(0, 0), onDead: stage.onDead })
+      stage.start(() => Effect.delay(fail(), "2 seconds"), { retry: spaced(0, 0), onDead: () => paid.add(1) })
       yield* Effect.andThen(stage.put("a"), Effect.delay(stage.site.run(Migrations.reset()), "1 second"))
       yield* Effect.sleep("5 seconds")
-      expect([stage.times.length, stage.deaths]).toEqual([1, []])
+      expect([stage.times.length, yield* stage.site.run(paid.get)]).toEqual([1, 0])
     },
     side === "local" && isItem
   )
