@@ -129,6 +129,40 @@ export const filterLaws: ReadonlyArray<Law> = [
     })
   },
   {
+    name: "list refuses a group that is undefined, and ignores any other such condition",
+    run: Effect.gen(function* () {
+      const jobs = make("law-no-group")
+      yield* jobs.add(1, { group: "a" })
+      // @ts-expect-error The types refuse it, too.
+      yield* expectRefusal(jobs.list({ state: "waiting", group: undefined }), "InvalidInput", /`list` .*`group`/)
+      const form = { state: undefined, name: undefined, error: undefined, added: { from: undefined }, ready: undefined }
+      assert.equal((yield* jobs.list(form)).length, 1)
+      // @ts-expect-error The types refuse it, too.
+      yield* expectRefusal(jobs.retryAll({ state: "dead", finished: { from: undefined } }), "InvalidInput", /`from`/)
+      // @ts-expect-error The types refuse it, too.
+      yield* expectRefusal(jobs.cancelAll({ group: "a", name: undefined }), "InvalidInput", /`name`/)
+      // @ts-expect-error The types refuse it, too.
+      yield* expectRefusal(jobs.removeAll({ group: "a", state: undefined }), "InvalidInput", /`state`/)
+    })
+  },
+  {
+    name: "retryAll keeps the order of a group whose jobs have ended in another",
+    run: Effect.gen(function* () {
+      const jobs = make("law-group-order")
+      yield* jobs.addMany(numbered(12).map((job) => ({ ...job, group: "a", maxAttempts: 1 })))
+      yield* Effect.replicateEffect(failWith(jobs, "down"), 2)
+      yield* TestClock.adjust(5)
+      yield* jobs.cancel("j7")
+      yield* TestClock.adjust(5)
+      yield* jobs.cancelAll({ group: "a" })
+      assert.equal(yield* jobs.retryAll({ state: ["cancelled", "dead"], group: "a" }), 12)
+      assert.deepEqual(
+        yield* Effect.replicateEffect(jobs.process(Effect.succeed), 12),
+        numbered(12).map(({ value }) => value)
+      )
+    })
+  },
+  {
     name: "a filter that is empty or misspelt changes no job",
     run: Effect.gen(function* () {
       const jobs = make("law-bad-filter")

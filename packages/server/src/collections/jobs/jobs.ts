@@ -213,7 +213,10 @@ const jobsTable = <A, B>(h: LocalJobs<A, B>, schemas: CollectionSchemas) => {
       { filter: Schema.Union([JobSchemas.State, Criteria]), after: Schema.optional(job), ...limitField },
       Schema.Array(job),
       ({ filter, ...page }, server) =>
-        Effect.zipWith(h.list(filter, page), parentFilter<A, B>(server), (all, hideParents) => all.map(hideParents)),
+        // The cast is harmless, because `list` checks its filter.
+        Effect.zipWith(h.list(filter as State, page), parentFilter<A, B>(server), (all, hideParents) =>
+          all.map(hideParents)
+        ),
       // A long search in one transaction would keep conflicting with the workers.
       { runs: "standalone" }
     ),
@@ -250,7 +253,7 @@ export interface RemoteRun<in out B, out C = unknown> extends Run<B, Remote, C> 
 type Handler<A, B, B2, E, R, C = any> = (value: A, run: RemoteRun<B, C>) => Effect.Effect<B2, E, R> & NoPromise<B2>
 
 /** A filter without `where`, because a client can't send a function. */
-type SentFilter = Omit<Filter<never>, "where"> & { readonly where?: never }
+type SentFilter<F> = Omit<F, "where"> & { readonly where?: never }
 
 /**
  * A job queue on a client. The server keeps the jobs, and the handlers run in the client. It has no `toSql`, and its
@@ -262,14 +265,14 @@ export interface RemoteJobs<in out A, in out B, out F = unknown, out C = unknown
       DJobs<A, B, Remote, F, C>,
       "batchWorker" | "list" | "process" | "toSql" | "worker" | keyof BulkActions<never, never>
     >,
-    BulkActions<SentFilter, Remote> {
+    BulkActions<SentFilter<Filter<never>>, Remote> {
   /**
    * As `DJobs.list`.
    *
    * - Errors: `InvalidInput` for an invalid filter or `limit`. `Undecodable` if this client can't read a job.
    */
   readonly list: (
-    filter: State | SentFilter,
+    filter: State | SentFilter<Exclude<Parameters<DJobs<A, B>["list"]>[0], State>>,
     page?: Parameters<DJobs<A, B>["list"]>[1]
   ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, Remote>
   /**
@@ -539,7 +542,9 @@ const jobsHandle = <A, B>(
     const known = requireKnownOptions("`list`", page, { after: true, limit: true })
     const list = (filter: State | Criteria) =>
       Effect.andThen(known, send("list", { filter, after: page?.after, limit: page?.limit }))
-    return typeof given === "string" ? list(given) : Effect.flatMap(Effect.flatMap(searchOf(given), sentCriteria), list)
+    return typeof given === "string"
+      ? list(given)
+      : Effect.flatMap(Effect.flatMap(searchOf("list", given), sentCriteria), list)
   },
   failures: (id) => send("failures", { id }),
   events: (options = {}) => withoutStart(listen("events", options)),

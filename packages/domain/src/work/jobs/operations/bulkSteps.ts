@@ -11,7 +11,7 @@ import { invalidInput } from "../../../backend/errors.ts"
 import { epochMillisOf } from "../../../backend/input/dates.ts"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import { requireKnownOptions } from "../../../backend/input/knownOptions.ts"
-import type { BulkActions, BulkOptions, Filter } from "../types/BulkTypes.ts"
+import type { BulkActions, BulkOptions, Filter, ListFilter } from "../types/BulkTypes.ts"
 import { State } from "../types/JobSchemas.ts"
 import { undefinedSelection } from "../../../backend/selections.ts"
 
@@ -47,7 +47,7 @@ export type BulkStep = typeof BulkStep.Type
 /** A filter that was checked. */
 export interface Search<in A> {
   readonly criteria: Criteria
-  readonly where: Filter<A>["where"]
+  readonly where: Filter<A>["where"] | undefined
   /** Set if one call in this process runs all steps of a bulk action. */
   readonly isWholeCall?: boolean
 }
@@ -65,8 +65,13 @@ const inMillis = (period: unknown): unknown => {
 }
 
 /** Checks a filter. A misspelt condition would select more jobs than the caller means, so it is refused, too. */
-export const searchOf = <A>(given: string | Filter<A> | Criteria): Effect.Effect<Search<A>, StoreError> =>
+export const searchOf = <A>(
+  method: string,
+  given: string | ListFilter<A> | Criteria
+): Effect.Effect<Search<A>, StoreError> =>
   Effect.suspend(() => {
+    if (Predicate.hasProperty(given, "group") && given.group === undefined)
+      return Effect.fail(undefinedSelection(method, "`group` of its filter"))
     // The cast is harmless, because the Schema checks all fields.
     const { added, finished, ready, state, where, ...rest } = (
       typeof given === "string" ? { state: given } : { ...given }
@@ -84,7 +89,7 @@ const undefinedField = (given: unknown): string | undefined =>
   Predicate.isObject(given) ? Object.keys(given).find((name) => given[name] === undefined) : undefined
 
 /**
- * Refuses a filter in which a condition, or a bound of a period, is `undefined`. `list` ignores such a condition, but
+ * Refuses a filter in which a condition, or a bound of a period, is `undefined`. `list` ignores most of these, but
  * here that would change more jobs than the caller means.
  */
 export const requireDefined = (
@@ -108,7 +113,7 @@ export const bulkActions = <A, R>(
       Effect.gen(function* () {
         yield* requireKnownOptions("A bulk action", options, { from: true, onProgress: true })
         const { from, onProgress } = options
-        const search = { ...(yield* searchOf(filter)), isWholeCall: from === undefined }
+        const search = { ...(yield* searchOf(`${action}All`, filter)), isWholeCall: from === undefined }
         yield* requireDefined(action, filter)
         for (let cursor = from; ;) {
           const { isLast, ...progress } = yield* step(action, search, cursor)

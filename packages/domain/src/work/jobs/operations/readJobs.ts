@@ -9,7 +9,7 @@ import type { StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import { copy, decodeProgress } from "../stored/outputs/outputCodec.ts"
 import { optionOf, type Outputs } from "../stored/outputs/Outputs.ts"
-import type { Filter } from "../types/BulkTypes.ts"
+import type { ListFilter } from "../types/BulkTypes.ts"
 import { states } from "../types/JobSchemas.ts"
 import type { Job, State } from "../types/JobTypes.ts"
 import { searchOf } from "./bulkSteps.ts"
@@ -65,7 +65,7 @@ export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined
 export const listJobs = <A, B>(
   queue: JobQueue<A>,
   results: Outputs<B> | undefined,
-  filter: State | Filter<A>,
+  filter: State | ListFilter<A>,
   {
     after,
     limit = defaultPageJobs
@@ -78,7 +78,7 @@ export const listJobs = <A, B>(
   if (typeof filter !== "string") {
     const checked = Effect.andThen(
       base.operation("list", (tx) => lookAtJobs(queue, tx, () => catchUp.observe(tx, checkLimit))),
-      searchOf(filter)
+      searchOf("list", filter)
     )
     return Effect.flatMap(checked, (search) => findJobs(queue, search, { after, limit }, show))
   }

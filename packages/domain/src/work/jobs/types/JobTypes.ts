@@ -20,7 +20,7 @@ import type { Gap, Options as ChangesOptions } from "../../../data/collections/b
 import type { Store } from "../../../stm/store/Store.ts"
 import type { Added, AddOptions, JobChange, NewJob, SqlCall } from "./AddTypes.ts"
 import type { BatchHandler, BatchOptions } from "./BatchTypes.ts"
-import type { BulkActions, Filter } from "./BulkTypes.ts"
+import type { BulkActions, Filter, ListFilter } from "./BulkTypes.ts"
 import type { JobGroup, QueueControls } from "./ControlTypes.ts"
 import type {
   ChildState as ChildStateSchema,
@@ -606,7 +606,7 @@ export interface DJobs<in out A, in out B = unknown, out R = Store, out F = unkn
    * ```
    */
   readonly list: (
-    filter: State | Filter<A>,
+    filter: State | ListFilter<A>,
     page?: { readonly after?: Job<A, B> | undefined; readonly limit?: number | undefined }
   ) => Effect.Effect<ReadonlyArray<Job<A, B>>, StoreError, R>
   /**
