@@ -1,5 +1,5 @@
 /** A worker leaves work of which it can't see a part to a newer one. Tested for jobs, items and tuples. */
-import { Duration, Effect, Schema } from "effect"
+import { Duration, Effect, Fiber, Schema } from "effect"
 import { describe, expect, it } from "vitest"
 import { DJobs, DQueue, DTopic } from "@weft/domain"
 import { ignoreNewFields } from "@weft/domain/internal"
@@ -127,6 +127,55 @@ describe.each(Object.keys(kinds))("%s", (name) => {
     })
   )
 })
+
+it.each(ways)("the onDead of an old worker leaves a job with a new field to a newer one, %s", (way) =>
+  onStage(function* (stage) {
+    const { put } = setUp(stage, "jobs", way)
+    const buried: Array<string> = []
+    const start = Effect.fnUntraced(function* (schema: typeof Old | typeof New, how: typeof way) {
+      const api = releaseOf(schema)
+      const worker = yield* how === "locally"
+        ? stage.healthy
+        : (yield* stage.server(releaseOf(how === ways[1] ? New : Old)))(api)
+      // The handles differ only in the service that they need.
+      const { jobs } = how === "locally" ? api : (Collections.remote(api) as unknown as Release)
+      const onDead = ({ cents, id }: typeof New.Type) => Effect.sync(() => buried.push(`${id} ${cents}`))
+      const fiber = yield* Effect.forkScoped(worker.run(jobs.worker(() => Effect.void, { onDead })))
+      return yield* Effect.as(Effect.sleep("5 seconds"), fiber)
+    })
+    const old = yield* Effect.andThen(put(Old, { id: "old" }), start(Old, way))
+    const { jobs } = releaseOf(New)
+    const late = { startWithin: 1, at: -1_000 }
+    yield* (yield* stage.healthy).run(
+      jobs.addMany([partial, refund("whole")].map((value) => ({ ...late, id: value.id, value })))
+    )
+    yield* Effect.sleep("5 seconds")
+    expect(buried).toEqual(["whole undefined"])
+    yield* Fiber.interrupt(old)
+    yield* Effect.andThen(start(New, "locally"), Effect.sleep("1 minute"))
+    expect(buried).toEqual(["whole undefined", "partial 500"])
+  })()
+)
+
+it(
+  "old workers that compete for tuples leave those with a new field, and hold back no other",
+  onStage(function* (stage) {
+    const { put, start } = setUp(stage, "tuples", "locally")
+    yield* put(Old, { id: "old" })
+    yield* put(New, ...Array.from({ length: 200 }, (_, i) => (i > 110 && i % 10 === 0 ? partial : refund("whole"))))
+    const ran: Array<string> = []
+    const work = Effect.flatMap(stage.local, ({ run }) =>
+      Effect.forkScoped(run(kinds["tuples"]!.work(releaseOf(Old), ({ id }) => Effect.sync(() => ran.push(id)))))
+    )
+    // With a slow store, the workers conflict, and then reserve their tuples.
+    yield* stage.outage(
+      { read: 2, commit: 2 },
+      Effect.andThen(Effect.replicateEffect(work, 6), Effect.sleep("20 seconds"))
+    )
+    expect(ran.toSorted()).toEqual(["old", ...Array(192).fill("whole")])
+    expect(yield* start(New)).toEqual(Array(8).fill("partial"))
+  })
+)
 
 type Fields = Record<string, Schema.Codec<any, unknown>>
 

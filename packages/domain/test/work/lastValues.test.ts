@@ -109,6 +109,11 @@ describe.each(Object.entries(senders))("%s", (_, send) => {
 })
 
 describe("a workflow", () => {
+  it("keeps its keys if only a constructor default differs", async () => {
+    const fields = { ...Plain, nonce: Schema.Int.pipe(Schema.withConstructorDefault(Effect.sync(() => nonce++))) }
+    expect(patternOf(await play(Effect.forEach([1, 1, 2], (cents) => byWorkflow([fields, { cents }]))))).toBe("001")
+  })
+
   it.each(["command", "expire"] as const)("is remembered without its Schema (%s)", async (end) => {
     const fields = { ...Plain, pin: cipher(Effect.void) }
     const keys = Effect.forEach([1, 1, 2], (cents) => byWorkflow([fields, { cents, pin: "1234" }], end))
@@ -139,6 +144,13 @@ describe("a job", () => {
   it("is remembered from its end, however long it has waited", async () => {
     const late = Effect.andThen(prices.add({ cents: 1 }, { id }), Effect.delay(keyOf(prices), "20 days"))
     expect(patternOf(await play(Effect.all([late, Effect.delay(byJob(price(2)), "71 hours")])))).toBe("01")
+  })
+
+  it("gets a new key if its value has changed together with its default", async () => {
+    const keys = Effect.forEach([1, 2], (cents) =>
+      byJob([{ cents: Schema.Int.pipe(Schema.withDecodingDefaultKey(Effect.succeed(cents))) }, { cents }])
+    )
+    expect(patternOf(await play(keys))).toBe("01")
   })
 
   it("is remembered beyond its kept result", async () => {

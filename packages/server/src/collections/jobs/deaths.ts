@@ -18,8 +18,9 @@ import { isOutage } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { omittable, type Wire } from "../../protocol/Wire.ts"
 import { rpc, type Stub } from "../Kind.ts"
-import { leasing } from "../leases/exchanges.ts"
+import { leasing, Needs } from "../leases/exchanges.ts"
 import { connectionStateOf } from "../leases/remoteHandlers.ts"
+import type { SchemaDigest } from "../leases/SchemaDigest.ts"
 
 export const deathsTable = <A>(h: { readonly forClients: JobsForClients<A, any> }, value: Wire<A>) => ({
   /** Makes all processes record deaths, and removes the one that the client has handled. */
@@ -27,16 +28,17 @@ export const deathsTable = <A>(h: { readonly forClients: JobsForClients<A, any> 
   /** Waits until a death is due, and claims it. It has no `value` if the server can't read that. */
   claimDeath: rpc(
     "wait",
-    {},
-    Schema.Option(Schema.Struct({ death: Death, value: Schema.Option(value) })),
-    () => h.forClients.deaths.claim,
+    { fields: omittable(Schema.Int) },
+    Schema.Option(Schema.Struct({ death: Death, value: Schema.Option(value), needs: Needs })),
+    (p) => h.forClients.deaths.claim(p.fields),
     leasing
   )
 })
 
 /** Runs `onDead` for each death while `worker` runs. */
 export const withOnDead = <A>(
-  { connection, send }: Pick<Stub<ReturnType<typeof deathsTable<A>>>, "connection" | "send">,
+  { connection, name, send }: Pick<Stub<ReturnType<typeof deathsTable<A>>>, "connection" | "name" | "send">,
+  schema: SchemaDigest,
   label: string,
   onDead: AnyPolicy["onDead"],
   worker: Effect.Effect<never, StoreError, any>
@@ -49,12 +51,12 @@ export const withOnDead = <A>(
   const note = (handled?: Death) => despiteOutages(send("noteDeaths", { handled }))
   const warn = (what: string, cause: Cause.Cause<unknown>) =>
     Effect.logWarning(`${label}: \`onDead\` failed for ${what}. It runs again later`, causeWithoutSecrets(cause))
-  const next = Effect.flatMap(despiteOutages(send("claimDeath", {})), (claimed) => {
+  const next = Effect.flatMap(despiteOutages(send("claimDeath", { fields: schema.fields.digest })), (claimed) => {
     if (Option.isNone(claimed)) return note()
-    const { death, value } = claimed.value
+    const { death, needs, value } = claimed.value
     const handled = Effect.flatMap(
       Effect.fromOption(value, () => "The server can't read the job's value"),
-      (known) => withoutPromise("handler", onDead(known, { ...death.job }))
+      (known) => schema.whyNotToRun(name, needs) ?? withoutPromise("handler", onDead(known, { ...death.job }))
     )
     return Effect.matchCauseEffect(Effect.timeout(handled, onDeadMillis), {
       onSuccess: () => note(death),

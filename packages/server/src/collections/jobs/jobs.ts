@@ -487,7 +487,7 @@ const workersOf = <A, B>(
         run: (lease) => cancels.run(runOf(lease), withRun(handler, lease)),
         logFailure: ({ item }, cause) => observer.failed(item, cause)
       })
-      return withOnDead<A>(stub, observer.label, options?.onDead, worker)
+      return withOnDead<A>(stub, calls.schemaDigest!, observer.label, options?.onDead, worker)
     })
   return {
     process: (handler) => {

@@ -165,6 +165,9 @@ export interface Request<B> extends Pick<
   readonly ends: ReadonlyArray<{ readonly lease: string; readonly end: End<B> }>
 }
 
+/** The Schema of `NeededFields`. */
+export const Needs = Schema.Array(Schema.Tuple([Schema.String, Schema.String]))
+
 /** A lease has an `error` if the server can't read its item. It may have neither field (`Exchanged`). */
 const Response = Schema.Struct({
   ended: Schema.Array(Schema.Boolean),
@@ -173,7 +176,7 @@ const Response = Schema.Struct({
       lease: Schema.String,
       item: Schema.optionalKey(Schema.Json),
       error: Schema.optionalKey(StoreError),
-      needs: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String])))
+      needs: Schema.optionalKey(Needs)
     })
   ),
   isFull: Schema.Boolean,
