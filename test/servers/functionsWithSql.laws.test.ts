@@ -1,6 +1,7 @@
 /** The SQL of a server function commits once with its call, or is refused. */
 import { it } from "@effect/vitest"
 import { Effect, Fiber, Layer, Logger, Schema } from "effect"
+import { RpcTest } from "effect/rpc"
 import { SocketServer } from "effect/socket/SocketServer"
 import { SqlClient } from "effect/sql/SqlClient"
 import { SqlError } from "effect/sql/SqlError"
@@ -53,6 +54,16 @@ const api = {
     transact,
     timeout: "20 millis",
     run: (order) => Effect.andThen(sell(order), Tx.retry)
+  }),
+  // No guard sees this write.
+  decline: ServerFunction.make("decline", {
+    payload,
+    error: Schema.String,
+    transact,
+    run: ({ n }) =>
+      SqlClient.use((sql) => Effect.orDie(sql`with sold as (insert into sales (n) values (${n})) select`)).pipe(
+        Effect.andThen(Effect.fail("declined"))
+      )
   }),
   insert: ServerFunction.make("insert", {
     payload,
@@ -109,6 +120,17 @@ onPostgres("a server function with SQL", (on) => {
     expect(yield* Effect.flip(remote.giveUp({ n: 1 }))).toMatchObject({ _tag: "TransactionTimeout" })
     expect(yield* Effect.flip(api.giveUp({ n: 1 }))).toMatchObject({ _tag: "TransactionTimeout" })
     expect([yield* sales, yield* stock.get]).toEqual([[], 100])
+  })
+
+  test("runs no call in a batch", function* () {
+    yield* remote.insert({ n: 1 })
+    yield* Effect.forEach(upTo(20), (n) => Effect.flip(remote.decline({ n })), together)
+    expect(yield* sales).toEqual([1])
+  })
+
+  test("commits the call of a plain RPC client, which has no id", function* () {
+    const buy = Effect.flatMap(RpcTest.makeClient(Collections.rpcs(api)), (client) => client["buy.call"]({ n: 1 }))
+    expect([yield* Effect.provide(Effect.scoped(buy), Collections.layerHandlers(api)), yield* sales]).toEqual([99, [1]])
   })
 
   test("writes once for an idempotency key, even if it has only SQL", function* () {

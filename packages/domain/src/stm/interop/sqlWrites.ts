@@ -11,7 +11,7 @@ import type { Transformer } from "effect/sql/Statement"
 import { SqlWriteInTransaction } from "./defects.ts"
 import type { AnyFiber } from "./fibers.ts"
 import { attemptAround } from "./GuardedAttempt.ts"
-import { refuseSharedWork, sharedWorkOf } from "./sharedWork.ts"
+import { sharedWorkOf } from "./sharedWork.ts"
 
 /** `Statement.CurrentTransformer`, by its key. Importing it would load Effect's SQL in each program, and in browsers. */
 const CurrentTransformer = /* @__PURE__ */ Context.Reference<Transformer | undefined>("effect/sql/CurrentTransformer", {
@@ -33,7 +33,7 @@ const refuseWrite: Transformer = (statement, _, fiber) => {
   if (found === null || (sharedWorkOf(fiber, attempt)?.kind ?? "batch") !== "batch") return Effect.succeed(statement)
   const defect = new SqlWriteInTransaction(attempt.root.label, found[1]?.toUpperCase() ?? "toSql")
   attempt.refuse(defect)
-  return refuseSharedWork(fiber, attempt, defect) ?? Effect.die(defect)
+  return Effect.die(defect)
 }
 
 /** The transformers that end with `refuseWrite`. */
