@@ -42,7 +42,7 @@ const api = {
   buyPlainly: ServerFunction.make("buyPlainly", selling),
   noteOrBuy: ServerFunction.make("noteOrBuy", {
     ...selling,
-    run: ({ n }) => (n === 3 ? sell({ n }) : Effect.as(names.set(`${n}`, n), n))
+    run: ({ n }) => (n === 35 ? sell({ n }) : Effect.as(names.set(`${n}`, n), n))
   }),
   buyWhenOpen: ServerFunction.make("buyWhenOpen", {
     ...selling,
@@ -123,9 +123,9 @@ onPostgres("a server function with SQL", (on) => {
   })
 
   test("runs no call in a batch", function* () {
-    yield* remote.insert({ n: 1 })
-    yield* Effect.forEach(upTo(20), (n) => Effect.flip(remote.decline({ n })), together)
-    expect(yield* sales).toEqual([1])
+    yield* Effect.flip(remote.decline({ n: 0 }))
+    yield* Effect.forEach(upTo(40), (n) => Effect.flip(remote.decline({ n })), together)
+    expect(yield* sales).toEqual([])
   })
 
   test("commits the call of a plain RPC client, which has no id", function* () {
@@ -151,9 +151,10 @@ onPostgres("a server function with SQL", (on) => {
     })
     const refusal = yield* Effect.catchDefect(api.buyPlainly({ n: 1 }), Effect.succeed)
     expect(String(refusal)).toContain("option `transact`")
-    const ends = yield* Effect.forEach(upTo(8), (n) => Effect.exit(remote.noteOrBuy({ n })), together)
-    expect(ends.map(({ _tag }) => _tag === "Success")).toEqual(upTo(8).map((n) => n !== 3))
-    expect([yield* sales, yield* stock.get, yield* names.size]).toEqual([[], 100, 7])
+    yield* remote.noteOrBuy({ n: 0 })
+    const ends = yield* Effect.forEach(upTo(40), (n) => Effect.exit(remote.noteOrBuy({ n })), together)
+    expect(ends.map(({ _tag }) => _tag === "Success")).toEqual(upTo(40).map((n) => n !== 35))
+    expect([yield* sales, yield* stock.get, yield* names.size]).toEqual([[], 100, 39])
   })
 
   it.live("commits the mutations of a browser once, and in their order", () =>
