@@ -127,7 +127,7 @@ export const waitingOperations = ({ path, text }: Source): ReadonlyArray<string>
     const [description = ""] = docstringAtCall(node, text, comments)?.value.split(/- Cost:|@example/) ?? []
     const type = /\b(Waits|it waits|and waits|waiting for)\b/.test(description)
       ? /^(Stream|Effect)\./
-      : /^(Stream\.|Effect\.Effect<never)/
+      : /^(Stream\.|Effect\.Effect<\s*never)/
     return results.some(({ end, start }) => type.test(text.slice(start, end)))
   }
   return program.body
