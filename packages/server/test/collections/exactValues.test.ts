@@ -39,7 +39,7 @@ it.each(["ndjson", "binary"] as const)("each member of a union round-trips over 
   }).pipe(Effect.provide(Store.layerMemory), Effect.scoped, Effect.runPromise)
 )
 
-const options = { label: "take", name: "it", store: Store, error: undefined, takes: false, transact: false }
+const options = { label: "take", name: "it", store: Store, error: undefined, takes: false }
 const callOf = (sequence: number) => ({ id: { series: "a", sequence }, authorize: identity })
 
 it("deduplicate returns the exact stored response to a retry, for each member of a union", () =>

@@ -15,7 +15,12 @@ import { openProcess, remote } from "../../support/FarStore.ts"
 import { Sim } from "../../../testing/Sim.ts"
 import { executions } from "../../support/workflows/support.ts"
 
-const payload = { json: null, scheduling: Effect.undefined, differenceFrom: () => Effect.undefined }
+const payload = {
+  json: null,
+  scheduling: Effect.undefined,
+  isOtherThan: () => Effect.succeed(false),
+  differenceFrom: () => Effect.undefined
+}
 
 const { ended, journal, results } = executions
 const startKey = ["Order", "a", "start", ""] as const

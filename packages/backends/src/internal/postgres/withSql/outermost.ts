@@ -38,7 +38,9 @@ export const checkOutermost = (
   const store = storeInDatabase(backend)
   const advice = "Use it for the outermost transaction, and for parts of that with the same client or driver."
   if (store === undefined) return refuse(`needs a store of PostgresBackend, not "${backend.capabilities.name}"`)
-  if (attemptOf(fiber) !== undefined) return refuse("can't run inside Tx.transact, or on a second connection", advice)
+  const inFunction = `${advice} In a server function, use the option \`transact\`.`
+  if (attemptOf(fiber) !== undefined)
+    return refuse("can't run inside Tx.transact, or on a second connection", inFunction)
   if (isInBareTransaction(fiber.context)) return refuse("can't run inside sql.withTransaction", advice)
   return Effect.void
 }

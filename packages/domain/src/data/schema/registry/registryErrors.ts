@@ -24,7 +24,7 @@ export const beingDropped = (name: string, { importing, isReset }: SchemaCells.H
 
 export const unknownFieldsWarning = (label: string, fields: ReadonlyArray<string>): string =>
   `${label} has fields that this process does not know: ${fields.join(", ")}. Its writes keep them with their key, but its changed copies lack them. ` +
-  "That is expected during a deploy. After a rollback, Migrations.migrate ends this warning once no value has them"
+  "That is expected during a deploy. After a rollback, Migrations.migrate ends this warning once no value has them. For work that waits, see `weft problems`"
 
 export const cannotRecord = (name: string): StoreError =>
   mismatchOf(

@@ -49,7 +49,12 @@ law("a child that starts again keeps its scheduling, unless it gets another payl
   /** Starts the child with a payload, and interrupts it. Returns the priority of its job. */
   const restart = Effect.fnUntraced(function* (json: string, priority: number) {
     const differenceFrom = (stored: unknown) => Effect.succeed(stored === json ? undefined : "it differs")
-    const payload = { json, differenceFrom, scheduling: Effect.succeed({ priority }) }
+    const payload = {
+      json,
+      differenceFrom,
+      isOtherThan: () => Effect.succeed(false),
+      scheduling: Effect.succeed({ priority })
+    }
     const earlier = (yield* executions.entry(ref, "start")) && ({ state: "stopped", child: ref } as const)
     yield* executions.startChild(ref, payload, ["Law", "parent"], earlier)
     const { job } = yield* executions.find(ref)

@@ -28,7 +28,8 @@ law("a start joins its transaction, and concurrent starts in one get places of t
   assert.strictEqual(yield* places.size, 0)
   const ids = yield* Effect.forEach(range(20), (i) => shop.workflow.executionId({ key: `a ${i}` }))
   const scheduling = Effect.succeed({ open: { key: "a", max: 3, onFull: "wait" as const } })
-  const starts = ids.map((id, i) => executions.start(["Law", id], { json: { key: `a ${i}` }, scheduling }))
+  const common = { scheduling, isOtherThan: () => Effect.succeed(false) }
+  const starts = ids.map((id, i) => executions.start(["Law", id], { json: { key: `a ${i}` }, ...common }))
   yield* inOrder(Tx.transact(inParallel(...starts)), shop.app.work, wait3s)
   assert.deepStrictEqual([log.length, yield* places.size], [3, 20])
 })
