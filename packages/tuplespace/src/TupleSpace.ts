@@ -380,7 +380,9 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * - Conflicts: writers of these dead letters.
    * - Cost: 1 range, or 1 per stamp. For each tuple 1 read, 3 writes, and 1 per index.
    */
-  readonly retryDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  readonly retryDeadLetters: (
+    ...which: [] | [which: number | ReadonlyArray<Stamp>]
+  ) => Effect.Effect<number, StoreError, R>
   /**
    * Deletes dead letters. Takes a number (256 by default) or a list of stamps. Returns how many it deleted.
    *
@@ -388,7 +390,9 @@ export interface TupleSpace<T extends ReadonlyArray<unknown>, Ps = {}, out R = n
    * - Conflicts: writers of these dead letters.
    * - Cost: 1 range, or 1 per stamp. 2 writes per tuple.
    */
-  readonly removeDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  readonly removeDeadLetters: (
+    ...which: [] | [which: number | ReadonlyArray<Stamp>]
+  ) => Effect.Effect<number, StoreError, R>
 }
 
 /** Definition of a space. */

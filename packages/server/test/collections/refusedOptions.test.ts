@@ -56,8 +56,10 @@ const callsOf = ({ jobs, map, queue, set, topic }: typeof local | Collections.Cl
   map.by.text.get(missing),
   map.by.text.removeRange({ equals: missing }),
   set.takeFirst({ through: missing }),
-  queue.removeDeadLetters(missing),
-  queue.retryDeadLetters(missing),
+  // @ts-expect-error The types refuse it, too.
+  queue.removeDeadLetters(undefined),
+  // @ts-expect-error The types refuse it, too.
+  queue.retryDeadLetters(undefined),
   queue.offer("b", { priority: 1 } as {}),
   map.set("b", "b", misspelt),
   map.set("b", "b", { delay: 1 } as {}),

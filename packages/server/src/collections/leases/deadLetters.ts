@@ -58,7 +58,8 @@ export const deadLetterTable = <L, const F extends Schema.Struct.Fields = {}>(
   const change = (method: "retryDeadLetters" | "removeDeadLetters") =>
     withFields(
       rpc("write", { ...(fields as {}), ...which }, Schema.Int, (p) =>
-        "which" in p ? of(p)[method](p.which) : of(p)[method]()
+        // The method itself refuses `undefined`.
+        "which" in p ? of(p)[method](p.which!) : of(p)[method]()
       )
     )
   return {

@@ -119,7 +119,11 @@ export const extensionTests = ({ test }: Helpers): void => {
         )
         const [one, two, three] = letters.map(({ stamp }) => stamp)
         assert.deepStrictEqual(yield* space.deadLetters({ after: one, limit: 2 }), letters.slice(1, 3))
-        const refused = [space.deadLetters({ limit: 0 }), space.retryDeadLetters(0), space.removeDeadLetters(undefined)]
+        const refused = [
+          space.deadLetters({ limit: 0 }),
+          space.retryDeadLetters(0),
+          space.removeDeadLetters(undefined as never)
+        ]
         for (const call of refused)
           assert.strictEqual(reasonOf(yield* Effect.flip<unknown, unknown, never>(call)), "InvalidInput")
         // This template gets its index only after the tuples have died.

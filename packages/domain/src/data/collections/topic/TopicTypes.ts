@@ -135,7 +135,9 @@ export interface Subscription<out A, out R = Store> {
    * - Conflicts: as `deadLetters`.
    * - Cost: 2 reads, and 1 range or 1 per stamp. 2 writes per letter.
    */
-  readonly retryDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  readonly retryDeadLetters: (
+    ...which: [] | [which: number | ReadonlyArray<Stamp>]
+  ) => Effect.Effect<number, StoreError, R>
   /**
    * Deletes dead letters. Takes a number (256 by default) or a list of stamps. Returns how many it deleted.
    *
@@ -143,7 +145,9 @@ export interface Subscription<out A, out R = Store> {
    * - Conflicts: as `deadLetters`.
    * - Cost: 1 read, and 1 range or 1 per stamp. 1 write per letter.
    */
-  readonly removeDeadLetters: (which?: number | ReadonlyArray<Stamp>) => Effect.Effect<number, StoreError, R>
+  readonly removeDeadLetters: (
+    ...which: [] | [which: number | ReadonlyArray<Stamp>]
+  ) => Effect.Effect<number, StoreError, R>
   /**
    * Moves to another position, and resets the deliveries of the next message. Dead and retried letters stay.
    *
