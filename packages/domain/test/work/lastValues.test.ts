@@ -73,6 +73,14 @@ describe.each(Object.entries(senders))("%s", (_, send) => {
     expect(await pattern(...[1, 1, 2, 2, 1].map(price))).toBe("00112")
   })
 
+  it.each<[string, Schema.Codec<any, unknown>, (n: number) => unknown]>([
+    ["a bigint", Schema.BigInt, BigInt],
+    ["a date", Schema.Date, (n) => new Date(n)],
+    ["a renamed field", Schema.Struct(Plain).pipe(Schema.encodeKeys({ cents: "c" })), (cents) => ({ cents })]
+  ])("sees a change of %s", async (_, field, make) => {
+    expect(await pattern(...[1, 1, 2].map((n): Send => [{ field }, { field: make(n) }]))).toBe("001")
+  })
+
   it("sees an optional field that comes or goes", async () => {
     const fields = { ...Plain, note: Schema.optionalKey(Schema.String) }
     expect(
@@ -112,6 +120,12 @@ describe("a workflow", () => {
   it("keeps its keys if only a constructor default differs", async () => {
     const fields = { ...Plain, nonce: Schema.Int.pipe(Schema.withConstructorDefault(Effect.sync(() => nonce++))) }
     expect(patternOf(await play(Effect.forEach([1, 1, 2], (cents) => byWorkflow([fields, { cents }]))))).toBe("001")
+  })
+
+  it("keeps its keys if only a default date differs", async () => {
+    const at = Schema.Date.pipe(Schema.withConstructorDefault(Effect.sync(() => new Date(nonce++))))
+    const keys = Effect.forEach([1, 1, 2], (cents) => byWorkflow([{ ...Plain, at }, { cents }]))
+    expect(patternOf(await play(keys))).toBe("001")
   })
 
   it.each(["command", "expire"] as const)("is remembered without its Schema (%s)", async (end) => {

@@ -112,7 +112,7 @@ const difference = Effect.fnUntraced(
   Effect.orElseSucceed(() => "this code can't read the old one")
 )
 
-const partAt = (value: unknown, path: Path): unknown => path.reduce((part, name) => Object(part)[name], value)
+export const partAt = (value: unknown, path: Path): unknown => path.reduce((part, name) => Object(part)[name], value)
 
 export const without = (value: any, [name, ...rest]: Path): unknown => {
   if (Array.isArray(value)) return value.map((item, i) => (i === name ? without(item, rest) : item))

@@ -18,7 +18,7 @@ import * as Tx from "../../../stm/Tx.ts"
 import { markOf } from "../../jobs/operations/keyPrefix.ts"
 import type { Entry, Key, Ref } from "./entries.ts"
 import { jsonCodec } from "./outcomes.ts"
-import { isByDefault, knownDifference, type LastPayload, type Path, without } from "./Payload.ts"
+import { isByDefault, knownDifference, type LastPayload, partAt, type Path, without } from "./Payload.ts"
 
 export const lastPayloadKey = ([workflow, id]: Ref): Key => [workflow, `${id}/deleted`, "start", ""]
 
@@ -26,7 +26,8 @@ export const lastPayloadKey = ([workflow, id]: Ref): Key => [workflow, `${id}/de
 const maxFields = 64
 
 const fieldsOf = (json: unknown, path: Path = []): ReadonlyArray<{ path: Path; id: number; hash: number }> => {
-  const fields = isStruct(json) ? Object.entries(Object(json)) : undefined
+  // A date or a bigint is a struct with a type tag in JSON, but is one field.
+  const fields = isStruct(json) && !("$weft" in Object(json)) ? Object.entries(Object(json)) : undefined
   return fields !== undefined && fields.length <= maxFields
     ? fields.flatMap(([name, field]) => fieldsOf(field, [...path, name]))
     : [{ path, id: murmur3(JSON.stringify(path)), hash: murmur3(textOf(json)) }]
@@ -56,7 +57,8 @@ const isOtherPayload = Effect.fnUntraced(
     const unknown = last.varying.length > 0 ? [] : yield* varyingIn(schema, json, value)
     for (const { hash, id, path } of fields) {
       if (hashes.get(id) === hash || unknown.some(([at]) => path.every((name, i) => name === at[i]))) continue
-      if (isByDefault(schema, hashes.has(id) ? value : {}, value, path)) continue
+      // A transformation may have renamed the field. The value then lacks this path, which must not pass for a default.
+      if (partAt(value, path) !== undefined && isByDefault(schema, hashes.has(id) ? value : {}, value, path)) continue
       if (hashes.has(id)) return true
       // A deploy may have added the field, with a default for decoding. The cast is right, because `plain` is JSON.
       const lacking = without(plain, path) as Schema.Json
