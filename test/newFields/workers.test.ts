@@ -91,6 +91,27 @@ describe.each(Object.keys(kinds))("%s", (name) => {
     )
 
     it(
+      "a field is new to a member of a union although another member has it",
+      onStage(function* (stage) {
+        const charge = Schema.Struct({ id, type: Schema.Literal("charge"), cents: Schema.Int })
+        const unionWith = (fields: Schema.Struct.Fields) =>
+          Schema.Union([charge, Schema.Struct({ id, type: Schema.Literals(["refund", "void"]), ...fields })]) as never
+        const [before, after] = [unionWith({}), unionWith({ cents: Schema.optionalKey(Schema.Int) })]
+        const { put, start } = setUp(stage, name, way, after)
+        yield* put(before, { id: "old", type: "refund" })
+        const old = yield* start(before)
+        const [whole, part] = [{ type: "refund" }, { type: "refund", cents: 5 }]
+        yield* put(
+          after,
+          { id: "partial", ...part },
+          { id: "whole", ...whole },
+          { id: "charge", type: "charge", cents: 5 }
+        )
+        expect(old.toSorted()).toEqual(["charge", "old", "whole"])
+      })
+    )
+
+    it(
       "after a rollback, one command lets the work run, until the next deploy",
       onStage(function* (stage) {
         const { put, start } = setUp(stage, name, way)

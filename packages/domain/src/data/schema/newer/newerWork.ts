@@ -27,7 +27,7 @@ import type { Codec } from "../codec/Codec.ts"
 import { type Declared, descriptionOf } from "../registry/Comparison.ts"
 import { type HarmlessField, type History, readStored, writeHistory } from "../registry/SchemaCells.ts"
 import type { SchemaContext } from "../synchronous.ts"
-import { fieldPathsOf, filterFields, type NeededFields } from "./fieldPaths.ts"
+import { fieldPathsOf, filterFields, findLacking, neededAs, type NeededFields } from "./fieldPaths.ts"
 import { harmlessFieldsOf, isHarmless } from "./harmlessFields.ts"
 import { decodeAs } from "./newerValues.ts"
 
@@ -61,8 +61,12 @@ export const withHarmless = (
 
 /** Lists the fields of a value that matter. The fields inside a harmless one don't. */
 const neededIn = (shape: Shape, value: unknown, isEncoded: boolean, harmless: ReadonlyArray<HarmlessField>) => {
-  const needed = new Set<string>()
-  filterFields(shape, value, isEncoded, (path, field) => !isHarmless(harmless, path, field) && !!needed.add(path))
+  const needed = new Map<string, string>()
+  filterFields(shape, value, isEncoded, (path, field, struct) => {
+    if (isHarmless(harmless, path, field)) return false
+    for (const [each, owner] of neededAs(fieldPathsOf(shape), path, struct)) needed.set(each, owner)
+    return true
+  })
   return [...needed]
 }
 
@@ -83,8 +87,10 @@ export const newerWorkError = (
     // 2f76a096e records only the defaults with which it reads older values.
     ...(history.defaults ?? []).filter((each) => each.number === own)
   ]
-  const known = fieldPathsOf(registration.description.value!).owners
-  const path = neededIn(stored, decodeAs(stored, value, key), true, harmless).find((each) => !known.has(each))
+  const [known, written] = [fieldPathsOf(registration.description.value!), fieldPathsOf(stored)]
+  const needed = neededIn(stored, decodeAs(stored, value, key), true, harmless)
+  const unknown = needed.find(([each]) => written.owners.has(each) && !known.owners.has(each))
+  const path = unknown?.[0] ?? findLacking(known, needed)
   if (path === undefined) return undefined
   const message = `The work has a field ${onlyNewerKnows}, at ${path} (schema number ${number}). It is unchanged, and waits for a newer worker`
   reportNewerWork(tx, registration.name, message)
@@ -98,8 +104,9 @@ export const hasOtherFields = ({ codec }: WithSchema, digest: number | undefined
   digest !== undefined && digest !== fieldPathsOf(codec!.shape).digest
 
 /**
- * For a server: returns the fields that a client must know to run each of these values. `digest` is that of the client's fields. A client registers no Schema, and servers are deployed first. So
- * the client counts as older, unless the store has registered its fields after the server's.
+ * For a server: returns the fields that a client must know to run each of these values. `digest` is that of the
+ * client's fields. A client registers no Schema, and servers are deployed first. So the client counts as older, unless
+ * the store has registered its fields after the server's.
  */
 export const fieldsNeededBy = (
   tx: TxView,
@@ -113,8 +120,7 @@ export const fieldsNeededBy = (
   if (isLater || history.ignored?.includes(own) === true) return []
   const { shape } = codec!
   const harmless = harmlessFieldsOf(codec!, schemaContextOf(tx), "value")
-  const { owners } = fieldPathsOf(shape)
-  return values.map((value) => neededIn(shape, value, false, harmless).map((path) => [path, owners.get(path)!]))
+  return values.map((value) => neededIn(shape, value, false, harmless))
 }
 
 /**
