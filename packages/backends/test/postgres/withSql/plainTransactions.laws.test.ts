@@ -82,15 +82,20 @@ onPostgres("SQL in a plain transaction", (on) => {
     assert.deepStrictEqual(yield* written, [[], []])
   })
 
-  test("refuses the batch of a resolver", function* ({ rows, sql, table }) {
+  test("refuses a transaction whose resolver writes, but no other caller in its batch", function* ({
+    rows,
+    sql,
+    table
+  }) {
     const resolver = SqlResolver.void({
       Request: Schema.Struct({ name: Schema.String }),
       execute: (all) => sql`insert into ${table} ${sql.insert(all)}`
     })
-    yield* assertRefused(Tx.transact(SqlResolver.request({ name: "a" }, resolver)))
+    const refused = assertRefused(Tx.transact(SqlResolver.request({ name: "a" }, resolver)))
+    const beside = SqlResolver.request({ name: "c" }, resolver)
+    yield* Effect.all([refused, beside], { concurrency: 2 })
     yield* assertRefused(Tx.transact(SqlResolver.request({ name: "b" }, Tx.resolver(resolver))))
-    yield* SqlResolver.request({ name: "c" }, resolver)
-    assert.deepStrictEqual(yield* rows, ["c"])
+    assert.deepStrictEqual(yield* rows, ["a", "c"])
   })
 
   test("lets reads pass, also those that mention a write", function* ({ sql, table }) {

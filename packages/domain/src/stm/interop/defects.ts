@@ -60,14 +60,14 @@ export class WaitInRace extends Error {
   }
 }
 
-/** A statement of Effect's `SqlClient` would have written inside a plain transaction. Neither has written anything. */
+/** A statement of Effect's `SqlClient` writes inside a plain transaction, which has written nothing. */
 export class SqlWriteInTransaction extends Error {
   readonly _tag = "SqlWriteInTransaction"
-  constructor(label: string | undefined, statement: string) {
+  constructor(label: string | undefined, statement: string, isShared: boolean) {
     super(
       `${nameOf(label)} runs a SQL statement that writes (${statement}). Each attempt would repeat it, and a rollback would not undo it. ` +
-        "The statement was not sent, and the transaction wrote nothing. " +
-        "To commit both together, use PostgresTx.transact: in place of Tx.transact, as a server function's option `transact`, or as a step's WeftWorkflow.Transact. " +
+        `The transaction wrote nothing, ${isShared ? "but the statement was sent, because other callers may share its batch" : "and the statement was not sent"}. ` +
+        "To commit both together, use PostgresTx.transact: in place of Tx.transact, as a server function's option `transact`, or as a step's WeftWorkflow.Transact. In onDead, add a job that runs it. " +
         "If the statement may be repeated and may outlast a rollback, wrap it in Tx.outside."
     )
     this.name = "SqlWriteInTransaction"

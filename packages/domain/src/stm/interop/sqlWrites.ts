@@ -30,10 +30,12 @@ const refuseWrite: Transformer = (statement, _, fiber) => {
   const found = write.exec(statement.compile()[0])
   // The lookup of a cache and the acquisition of a resource are not repeated by the next attempt, and others wait for
   // them. A batch is repeated, because the next attempt makes its request again.
-  if (found === null || (sharedWorkOf(fiber, attempt)?.kind ?? "batch") !== "batch") return Effect.succeed(statement)
-  const defect = new SqlWriteInTransaction(attempt.root.label, found[1]?.toUpperCase() ?? "toSql")
+  const shared = sharedWorkOf(fiber, attempt)?.kind
+  if (found === null || (shared ?? "batch") !== "batch") return Effect.succeed(statement)
+  // A batch may also have the requests of callers outside this transaction, so only the transaction is refused.
+  const defect = new SqlWriteInTransaction(attempt.root.label, found[1]?.toUpperCase() ?? "toSql", shared === "batch")
   attempt.refuse(defect)
-  return Effect.die(defect)
+  return shared === "batch" ? Effect.succeed(statement) : Effect.die(defect)
 }
 
 /** The transformers that end with `refuseWrite`. */
