@@ -84,13 +84,18 @@ const derived = {
   "the length of bytes that begin with a hole": /^bytes null length/,
   "the end of a list": /^list null end/,
   "the count of items in flight and dead letters": /^queue null taken/,
-  "the locators, counts, indexes and groups of jobs": /^jobs (true|null (?!failure))/
+  "the locators, counts, indexes and groups of jobs": /^jobs (true|null (?!failure|last value))/
 }
 
 describe.each([
   ["with Schemas", /^$/],
   ["without Schemas", /^null schema/]
 ])("%s, a salvage", (_, schemas) => {
+  it("keeps the last values of job ids", () => {
+    const pattern = /^jobs null last value/
+    expect(matching(salvaged(schemas), pattern)).toHaveLength(5)
+  })
+
   it.each(Object.entries(derived))("restores %s", (_, pattern) => {
     const expected = matching(cellsOf(), pattern)
     expect(expected).not.toEqual([])

@@ -184,7 +184,11 @@ describe("a woken tenant", () => {
   test("stays open for half a minute after the last progress of a queue", function* (fleet) {
     const { create, run, seen, Orgs } = yield* fleet.start({ layer: withWorker })
     const inA = fleet.directly("a")
-    yield* Effect.all([create("a"), inA(other.add(0, { id: "first" })), inA(other.add(0)), run(Orgs.wake("a"))])
+    yield* Effect.all([
+      create("a"),
+      inA(Effect.all([other.add(0, { id: "first" }), other.add(0)])),
+      run(Orgs.wake("a"))
+    ])
     yield* Effect.all([Effect.sleep("20 seconds"), inA(other.remove("first")), Effect.sleep("20 seconds")])
     expect(seen.open.size).toBe(1)
     yield* Effect.sleep("15 seconds")

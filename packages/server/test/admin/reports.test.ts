@@ -140,6 +140,14 @@ it.effect("a key on which most attempts conflict is a problem, with its transact
   }).pipe(Effect.provide(onMemory()))
 )
 
+/** The check looks only at the next waiting job. So only the reports can show the failures of those behind it. */
+const behindUrgentJob = (jobs: Pick<typeof mails, "add" | "remove">) =>
+  Effect.acquireUseRelease(
+    jobs.add(0, { priority: -1 }),
+    () => afterReport,
+    (id) => jobs.remove(id)
+  )
+
 it.effect("jobs that fail without a backoff are a problem, and the history knows when that began", () =>
   Effect.gen(function* () {
     const run = (handler: Effect.Effect<void, object>) =>
@@ -149,7 +157,7 @@ it.effect("jobs that fail without a backoff are a problem, and the history knows
     for (let minute = 0; minute < 3; minute++)
       yield* Effect.andThen(run(Effect.fail({ _tag: "Declined" })), TestClock.adjust("1 minute"))
     yield* run(Effect.fail({ _tag: "Declined" }))
-    expect(yield* afterReport).toMatchSnapshot()
+    expect(yield* behindUrgentJob(mails)).toMatchSnapshot()
     yield* Effect.andThen(add, run(Effect.void))
     assert.deepStrictEqual(yield* afterReport, [])
     const [row] = statsOf(yield* InspectHistory.reader()("hour"), "queue", () => true).rows
@@ -177,11 +185,11 @@ it.effect("the errors that an application expects of a transaction do not count 
 it.effect("jobs that fail slowly are a problem, although no report has ten runs", () =>
   Effect.gen(function* () {
     const run = (handler: Effect.Effect<void, object>) => Effect.ignore(mails.process(() => handler))
-    const timeOut = Effect.andThen(run(Effect.fail({ _tag: "Timeout" })), afterReport)
+    const timeOut = Effect.andThen(run(Effect.fail({ _tag: "Timeout" })), behindUrgentJob(mails))
     yield* mails.addMany([{ value: 1 }, { value: 2 }])
     assert.deepStrictEqual((yield* Effect.replicateEffect(timeOut, 9)).flat(), [])
     expect(yield* timeOut).toMatchSnapshot()
-    assert.deepStrictEqual(yield* Effect.andThen(run(Effect.void), afterReport), [])
+    assert.deepStrictEqual(yield* Effect.andThen(run(Effect.void), behindUrgentJob(mails)), [])
   }).pipe(Effect.provide(onMemory()))
 )
 
@@ -191,7 +199,7 @@ it.effect("runs that fail are a problem even if only the application knows the S
     const sums = DJobs.make("sums", { value: own, retry: Schedule.forever })
     yield* sums.add(1)
     yield* Effect.replicateEffect(Effect.ignore(sums.process(() => Effect.fail({ _tag: "Declined" }))), 10)
-    expect(yield* afterReport).toMatchSnapshot()
+    expect(yield* behindUrgentJob(sums)).toMatchSnapshot()
     const { collections, queues } = yield* statusOf(administrator, yield* Catalog.list, [], noneLost)
     assert.deepStrictEqual([collections.length, queues.length], [1, 0])
   }).pipe(Effect.provide(onMemory()))

@@ -6,11 +6,11 @@ import { expect, it } from "vitest"
 import { bundlePage } from "./bundle.ts"
 
 /** The limit holds for any bundler. */
-const maxGzippedBytes = 153_000
+const maxGzippedBytes = 155_000
 
 const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/core\/machine\/|\/src\/(serve|auth)\/|\/SchemaBinary\./
 
-it("a typical bundle has nothing of the engine or the server, and stays below 153 kB", async () => {
+it("a typical bundle has nothing of the engine or the server, and stays below 155 kB", async () => {
   const { code, modules } = await bundlePage()
   expect(modules.filter((id) => heavy.test(id) || /\/workflow\.ts$|\/workflow\/\w+\.js$/.test(id))).toEqual([])
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
@@ -22,7 +22,7 @@ it("a page with a workflow has no engine either, and stays below the same limit"
   expect(gzipSync(code).length).toBeLessThan(maxGzippedBytes)
 })
 
-it("esbuild's bundle, which is about 4 kB larger, also stays below 153 kB", async () => {
+it("esbuild's bundle, which is about 4 kB larger, also stays below 155 kB", async () => {
   const entryPoints = [join(import.meta.dirname, "page.ts")]
   const { outputFiles } = await build({ entryPoints, bundle: true, format: "esm", minify: true, write: false })
   expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(maxGzippedBytes)

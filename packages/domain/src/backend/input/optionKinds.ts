@@ -28,7 +28,7 @@ export const optionKinds: ReadonlyMap<string, OptionKind> = new Map([
   ...kind(
     "a function",
     Predicate.isFunction,
-    "authenticate authorize equivalence of onDead onIndexProgress onProgress run sum up"
+    "authenticate authorize equivalence of onDead onIndexProgress onProgress run sum transact up"
   ),
   ...kind(
     "an array",
