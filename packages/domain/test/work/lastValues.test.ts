@@ -206,6 +206,19 @@ describe("a job", () => {
     expect(JSON.parse(first!.slice(3)).whole).not.toBe(JSON.parse(second!.slice(3)).whole)
   })
 
+  it.each(["remove", "removeAll", "process"] as const)(
+    "loses its record after a long wait and then %s",
+    async (end) => {
+      const ends = {
+        remove: prices.remove(id),
+        removeAll: prices.removeAll({ state: "waiting" }),
+        process: prices.process(() => Effect.void)
+      }
+      const ended = Effect.andThen(prices.add({ cents: 1 }, { id }), Effect.delay(ends[end], "20 days"))
+      expect(await play(Effect.andThen(ended, Effect.delay(records, "40 days")))).toEqual([])
+    }
+  )
+
   it("leaves records that are all removed, and that don't keep its queue from getting another Schema", async () => {
     const ids = Array.from({ length: 10_300 }, (_, i) => `${i}`)
     const counts = Effect.gen(function* () {

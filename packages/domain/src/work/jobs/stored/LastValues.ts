@@ -3,7 +3,7 @@
  *
  * A job may wait for months, and may end in a release that knows nothing of these cells. So a cell gets no expiry time
  * when it is written. The daily sweep of the queue passes over all cells, notes when it first misses a cell's job, and
- * deletes the cell `keepLastValueMillis` later.
+ * deletes the cell `keepLastValueMillis` later. Jobs that only wait need no sweeps: their take or removal asks for one.
  */
 import { type Key, prefixEnd, successor } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
@@ -38,12 +38,15 @@ export const getLastValue = (tx: TxView, cells: JobCells, id: string): LastValue
   return stored && (jsonOf(stored) as LastValue)
 }
 
-/** Continues the pass over up to `limit` cells. Returns whether it has `more` to do, is `done`, or has left `none`. */
-export const sweepLastValues = (tx: TxView, cells: JobCells, limit: number): "more" | "done" | "none" => {
-  const cursor = tx.get(cells.lastValuesCursor)
+/** How far a pass has come, and whether it has kept a cell whose job is gone. */
+type Cursor = readonly [id: string, hasGone: boolean]
+
+/** Continues the pass over up to `limit` cells. Returns whether it has `more` to do now, or `later`, or `none`. */
+export const sweepLastValues = (tx: TxView, cells: JobCells, limit: number): "more" | "later" | "none" => {
+  const stored = tx.get(cells.lastValuesCursor)
   // The cast is right, because only this function writes the cursor.
-  const start =
-    cursor === undefined ? cells.lastValues : successor(lastValueKey(cells, (jsonOf(cursor) as [string])[0]))
+  const cursor = stored && (jsonOf(stored) as Cursor)
+  const start = cursor === undefined ? cells.lastValues : successor(lastValueKey(cells, cursor[0]))
   // The peek keeps new ids from conflicting with the pass.
   const page = tx.peek({ start, end: prefixEnd(cells.lastValues), limit })
   const ids = page.map(({ key }) => decodePart(key, cells.lastValues.length).part as string)
@@ -56,11 +59,8 @@ export const sweepLastValues = (tx: TxView, cells: JobCells, limit: number): "mo
       tx.set(key, jsonValue({ ...last, goneMillis: isGone ? tx.nowMillis() : undefined }))
     else if (isGone && last.goneMillis! + keepLastValueMillis <= tx.nowMillis()) tx.delete(key)
   }
-  if (page.length === limit) tx.set(cells.lastValuesCursor, jsonValue([ids.at(-1)]))
+  const hasGone = cursor?.[1] === true || ids.some((id) => getLastValue(tx, cells, id)?.goneMillis !== undefined)
+  if (page.length === limit) tx.set(cells.lastValuesCursor, jsonValue([ids.at(-1), hasGone]))
   else if (cursor !== undefined) tx.delete(cells.lastValuesCursor)
-  return page.length === limit
-    ? "more"
-    : cursor !== undefined || page.some(({ key }) => tx.get(key) !== undefined)
-      ? "done"
-      : "none"
+  return page.length === limit ? "more" : hasGone ? "later" : "none"
 }

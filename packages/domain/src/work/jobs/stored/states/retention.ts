@@ -97,7 +97,8 @@ const sweepFinished = (tx: TxView, cells: JobStates, max: number): number => {
 /** Sweeps the finished jobs of a queue, and the last values of its ids. Returns the time of the next sweep. */
 export const sweepJobs = (tx: TxView, name: string, max: number): number => {
   const cells = new JobStates(name)
-  const pass = sweepLastValues(tx, cells, max)
-  if (pass === "more") return tx.nowMillis()
-  return Math.min(sweepFinished(tx, cells, max), pass === "none" ? Infinity : tx.nowMillis() + sweepIntervalMillis)
+  const nextMillis = sweepFinished(tx, cells, max)
+  // The pass must see the jobs that this sweep removes.
+  const pass = nextMillis <= tx.nowMillis() ? "more" : sweepLastValues(tx, cells, max)
+  return Math.min(nextMillis, tx.nowMillis() + { more: 0, later: sweepIntervalMillis, none: Infinity }[pass])
 }

@@ -10,7 +10,7 @@ import { sweepIntervalMillis } from "./retention.ts"
 
 /**
  * The sweeps of a queue stop when it has no finished job left. So each commit that may lead to a finished job calls
- * this.
+ * this. So does one that removes a job, whose id may have a last value (`LastValues.ts`).
  */
 export const sweepLater = (tx: TxView, store: StoreKey<any>, name: string): void =>
   remind(tx, store, encodePart(name), tx.nowMillis() + sweepIntervalMillis)
