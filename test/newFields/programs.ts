@@ -159,10 +159,13 @@ const removals: ReadonlyArray<Row> = [
 ]
 
 const movesByWeft: ReadonlyArray<Row> = [
-  keep(queue, "queue: fail, retry the dead letter", "A0", ({ queue }) =>
-    Effect.andThen(failing(queue.process(fail)), queue.retryDeadLetters())
-  ),
-  keep(jobs, "jobs: fail, retry", "A0", ({ jobs }) => Effect.andThen(failing(jobs.process(fail)), jobs.retry("a"))),
+  // A typed client leaves work with a new field to a newer worker (`workers.test.ts`).
+  ...[
+    keep(queue, "queue: fail, retry the dead letter", "A0", ({ queue }) =>
+      Effect.andThen(failing(queue.process(fail)), queue.retryDeadLetters())
+    ),
+    keep(jobs, "jobs: fail, retry", "A0", ({ jobs }) => Effect.andThen(failing(jobs.process(fail)), jobs.retry("a")))
+  ].map(local),
   keep(list, "list: insert between", "A0 C0 B0", ({ list }, { make }) => list.insert(1, make("C")))
 ]
 
@@ -213,20 +216,20 @@ const moves: ReadonlyArray<Row> = [
 const copy = rowOf({ local: "lost", typed: "lost" })
 
 const copies: ReadonlyArray<Row> = [
-  copy(queue, "queue: process, offer a copy", "A1", ({ queue }, { edit }) =>
-    queue.process((a) => queue.offer(edit(a)))
-  ),
-  copy(jobs, "jobs: process, add a copy", "A1", ({ jobs }, { edit }) =>
-    jobs.process((a) => Effect.asVoid(jobs.add(edit(a))))
-  ),
-  copy(tuples, "tuples: process, put a copy", "A1", ({ space }, { edit }) =>
-    space.process(template, ([, a]) => space.out(["t", edit(a)]))
-  ),
-  local(
+  ...[
+    copy(queue, "queue: process, offer a copy", "A1", ({ queue }, { edit }) =>
+      queue.process((a) => queue.offer(edit(a)))
+    ),
+    copy(jobs, "jobs: process, add a copy", "A1", ({ jobs }, { edit }) =>
+      jobs.process((a) => Effect.asVoid(jobs.add(edit(a))))
+    ),
+    copy(tuples, "tuples: process, put a copy", "A1", ({ space }, { edit }) =>
+      space.process(template, ([, a]) => space.out(["t", edit(a)]))
+    ),
     copy(queue, "queue: process, offer a copy with `done`", "A1", ({ queue }, { edit }) =>
       queue.process((a, { done }) => Tx.transact(Effect.andThen(queue.offer(edit(a)), done)))
     )
-  ),
+  ].map(local),
   ...[
     copy(map, "map: move a copy to another map", "B0 A1", ({ map, other }, { edit }) =>
       Effect.flatMap(got(map.remove("a")), (a) => other.set("a", edit(a)))
