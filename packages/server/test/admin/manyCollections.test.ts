@@ -3,7 +3,7 @@
  * problems. They first probe a few cells of each collection (`survey`), to see whether it has pending work, only data,
  * or nothing.
  */
-import { Array, Effect, Layer, Logger, Schema, Stream } from "effect"
+import { Array, Effect, Layer, Logger, Metric, Schema, Stream } from "effect"
 import { expect, it } from "vitest"
 import * as Weft from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
@@ -148,7 +148,9 @@ simulate("/metrics writes nothing to a named store, and gives up on one that han
       // A cleanup would run in the background.
       return yield* Effect.tap(metricsWithoutKeys(Effect.asVoid(gauges)), Effect.sleep("1 minute"))
     },
-    Effect.provideService(Backend, MemoryBackend.make())
+    Effect.provideService(Backend, MemoryBackend.make()),
+    // Other test files of this process may have left series of a queue with the same name.
+    Effect.provideService(Metric.MetricRegistry, new Map())
   )
   const text = yield* Effect.scoped(measure(server))
   expect(text).toContain('weft_problems_measured{store="tasks"} 1')
