@@ -16,7 +16,7 @@ import type { Law } from "./concurrentLaws.ts"
 export const giveUp = <R>(topic: DTopic.DTopic<any, R>, name: string): Effect.Effect<void, unknown, R> => {
   const { next, record } = (topic as any).subscription(name)
   return Effect.flatMap(next, ({ message }: any) =>
-    record(message.position, { _tag: "Dead", deliveries: 1, error: "no" })
+    Effect.asVoid(record(message.position, { _tag: "Dead", deliveries: 1, error: "no" }))
   ) as Effect.Effect<void, unknown, R>
 }
 

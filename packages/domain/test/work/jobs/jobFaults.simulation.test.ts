@@ -48,9 +48,11 @@ const produce = Effect.fnUntraced(function* (node: string, idles: boolean) {
     yield* retryForever(Tx.transact(add))
     yield* pause(20)
     const inspectAndRemove = Effect.gen(function* () {
-      const { active, waiting } = yield* jobs.counts
+      const { active, delayed, waiting } = yield* jobs.counts
       const listed = { active: yield* jobs.list("active"), waiting: yield* jobs.list("waiting") }
-      expect([active, waiting]).toEqual([listed.active.length, listed.waiting.length])
+      // A due job counts as waiting, but is in the list of delayed jobs until a worker has moved it.
+      const due = (yield* jobs.list("delayed")).length - delayed
+      expect([active, waiting]).toEqual([listed.active.length, listed.waiting.length + due])
       for (const job of listed.active) expect(yield* jobs.get(job.id)).toEqual(Option.some(job))
       if (i % 8 === 0 && (yield* jobs.remove(id))) yield* note(id, "removed")
     })

@@ -95,7 +95,7 @@ const lasting = [
   // The session of a server that still runs. Those of clients have a colon in their id.
   /^\(null, "session", \w+, "[^:"]+"/,
   /^\("(queue|tuples)", null, "(capacity|mask|taken)"/,
-  /^\("jobs", (true|false, "completed"|null, "failure"),/,
+  /^\("jobs", (true|false, "completed"|null, "failure"|null, "last value"),/,
   /^\("jobs", null, ("completed"\)|"scheduler")/
 ]
 
