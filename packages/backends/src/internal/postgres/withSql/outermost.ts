@@ -36,11 +36,9 @@ export const checkOutermost = (
 ): Effect.Effect<void, StoreError> => {
   const { backend } = Context.getUnsafe(fiber.context, options.store ?? Store).engine
   const store = storeInDatabase(backend)
-  const advice = "Use it for the outermost transaction, and for parts of that with the same client or driver."
+  const advice = "Use it outermost, or as a server function's `transact`. Nest it only with the same client."
   if (store === undefined) return refuse(`needs a store of PostgresBackend, not "${backend.capabilities.name}"`)
-  const inFunction = `${advice} In a server function, use the option \`transact\`.`
-  if (attemptOf(fiber) !== undefined)
-    return refuse("can't run inside Tx.transact, or on a second connection", inFunction)
+  if (attemptOf(fiber) !== undefined) return refuse("can't run inside Tx.transact, or on a second connection", advice)
   if (isInBareTransaction(fiber.context)) return refuse("can't run inside sql.withTransaction", advice)
   return Effect.void
 }
