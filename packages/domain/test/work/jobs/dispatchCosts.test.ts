@@ -133,7 +133,7 @@ const setsOf = async <E>(steps: Effect.Effect<unknown, E, Store>) => {
   return writes.flatMap((write) => (write._tag === "Set" && write.key.includes(jobs.name) ? [write] : []))
 }
 
-it("a plain job is one small cell, a delay adds a second, and an id also its digest and a reminder", async () => {
+it("a plain job is one small cell, a delay adds a second, and an id also its digest", async () => {
   const text = "x".repeat(1_500)
   const plain = await setsOf(jobs.add(text))
   expect(plain.map(({ key, value }) => [key.length, value.size - text.length])).toEqual([[49, 16]])
@@ -143,7 +143,7 @@ it("a plain job is one small cell, a delay adds a second, and an id also its dig
     expect([entry! > text.length, locator! < 50, others]).toEqual([
       true,
       true,
-      "id" in options ? [expect.any(Number), 3] : []
+      "id" in options ? [expect.any(Number)] : []
     ])
   }
 })
