@@ -172,6 +172,21 @@ describe("a job", () => {
     expect(patternOf(await play(keys))).toBe("01")
   })
 
+  it("does not hide a refused row from SQL if it has a group, and was added in the same millisecond", async () => {
+    const refused = (addedMillis: number) =>
+      Operation.make(Store, "addRow", (tx) => {
+        const json = JSON.stringify({ error: "no cents", id, addedMillis, options: { id }, value: {} })
+        tx.set(InboxCells.rowKey("prices", "refused", encodePart(1)), InboxCells.rowValue(json))
+        tx.set(InboxCells.idRange("prices", id).start + encodePart(1), InboxCells.rowValue(""))
+      })
+    const awaited = Effect.gen(function* () {
+      yield* prices.addMany(["other", id].map((id) => ({ id, group: "g", value: { cents: 1 } })))
+      yield* refused((yield* Effect.fromOption(yield* prices.get(id))).addedMillis)
+      return yield* Effect.flip(Effect.timeout(prices.awaitResult(id), "1 minute"))
+    })
+    expect(String(await play(awaited))).toContain("its queue refused it")
+  })
+
   it("shares its record with rows from SQL and with addMany", async () => {
     const row = (cents: number) =>
       Operation.make(Store, "addRow", (tx) => {

@@ -77,7 +77,7 @@ const waitForRelay = (queue: JobQueue<any>, tx: TxView, id: string, position: Ke
   const refused = tx.get(keyOf("refused"))
   if (refused === undefined) return undefined
   const { addedMillis, error = "" } = rowOf(refused)
-  return (findJob(queue, tx, id)?.metadata.added ?? -1) > addedMillis ? undefined : error
+  return Math.floor(findJob(queue, tx, id)?.metadata.added ?? -1) > addedMillis ? undefined : error
 }
 
 const reasons = {

@@ -40,6 +40,7 @@ export interface JobMetadata {
   /** The kind of job. It is stored here, so that code without the value's Schema can search and count by it. */
   readonly name?: string | undefined
   readonly priority: number
+  /** In a group it has a fraction, which keeps the order for `retryAll`. */
   readonly added: number
   /** Since when the job can start, or when it will be able to. */
   readonly ready: number
