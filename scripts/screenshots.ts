@@ -27,6 +27,7 @@ interface Server {
   readonly url: string
   /** Where the page is. */
   readonly httpUrl: string
+  readonly loginUrl: string
   readonly server: ChildProcess
 }
 
@@ -43,7 +44,7 @@ const startServer = async (store: string): Promise<Server> => {
     }
   )
   const [line] = (await once(createInterface(server.stdout), "line")) as [string]
-  return { ...(JSON.parse(line) as { readonly url: string; readonly httpUrl: string }), server }
+  return { ...(JSON.parse(line) as Omit<Server, "server">), server }
 }
 
 const payments = DTopic.make("payments", { value: Schema.Struct({ invoice: Schema.Int, cents: Schema.Int }) })
@@ -121,13 +122,13 @@ const views = {
 const chosen = Object.entries(views).filter(([view]) => wanted.length === 0 || wanted.includes(view))
 
 /** Photographs the views. Returns what is wrong. */
-const photograph = async (browser: Browser, url: string): Promise<ReadonlyArray<string>> => {
+const photograph = async (browser: Browser, { httpUrl: url, loginUrl }: Server): Promise<ReadonlyArray<string>> => {
   const wrong: Array<string> = []
   const page = await browser.newPage()
   page.on("pageerror", (error) => wrong.push(String(error)))
   page.setDefaultTimeout(180_000)
   // The plots need some reports.
-  await page.goto(url)
+  await page.goto(loginUrl)
   await sleep(70_000)
   for (const [view, address] of chosen) {
     await page.setViewportSize(looks[0].viewport)
@@ -158,7 +159,7 @@ try {
   const clients = names.map((name) => Effect.provideService(inProcess(work), Sessions.Owner, `billing on web-${name}`))
   const working = Effect.runFork(Effect.all(clients, { concurrency: "unbounded" }))
   servers[2]?.server.kill("SIGKILL")
-  const wrong = await photograph(browser, servers[0]!.httpUrl)
+  const wrong = await photograph(browser, servers[0]!)
   await Effect.runPromise(Fiber.interrupt(working))
   for (const each of wrong) console.log(`WRONG ${each}`)
   console.log(`${looks.length * chosen.length} pictures in ${folder}, ${wrong.length} problems`)

@@ -71,7 +71,10 @@ const parts: Readonly<Record<string, Effect.Effect<unknown, unknown>>> = {
     yield* workOn(`weft://127.0.0.1:${portOf(server)}`)
   }).pipe(Effect.scoped, Effect.provide(Backends.layer("memory"))),
   dashboard: Effect.gen(function* () {
-    const server = Context.get(yield* Layer.build(Monitoring.layer({ port: 0 }, Dashboard.routes())), HttpServer)
+    const server = Context.get(
+      yield* Layer.build(Monitoring.layer({ port: 0 }, Dashboard.routes({ allowAnyone: true }))),
+      HttpServer
+    )
     const text = (path: string) =>
       Effect.promise(async () => (await fetch(`http://127.0.0.1:${portOf(server)}${path}`)).text())
     assert.match(yield* text("/"), /<style>/)

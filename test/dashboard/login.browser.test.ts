@@ -14,7 +14,7 @@ import { missing } from "../../packages/backends/test/services/kit.ts"
 const program = path.join(import.meta.dirname, "../../packages/server/src/weft.ts")
 
 /** Starts a server until the test ends. */
-const serve = (token: string) => {
+const serve = (token: string | undefined) => {
   const args = ["--no-warnings", program, "serve", "memory", "--port", "0", "--http-port", "0", "--json"]
   const child = spawn(process.execPath, args, { env: { ...process.env, WEFT_TOKEN: token } })
   onTestFinished(() => void child.kill())
@@ -76,6 +76,33 @@ describeUnless(missing({ program: "chromium", packages: ["chromium"] }), "the pa
     await expect.poll(() => page.evaluate("socket.readyState === WebSocket.CLOSED"), { timeout: hangMillis }).toBe(true)
     const copy = await fetch(`${url}/rpc`, { method: "POST", headers: { cookie: `${cookie!.name}=${cookie!.value}` } })
     expect(copy.status).toBe(401)
+  })
+
+  it("the printed link logs in, but a link with an operator's token does not", async () => {
+    const [[line], own] = await Promise.all([
+      once(createInterface(serve(undefined).stdout), "line"),
+      serveDashboard("a")
+    ])
+    const { httpUrl, loginUrl } = JSON.parse(line)
+    const page = await browser.newPage()
+    page.setDefaultTimeout(hangMillis)
+    const requested: Array<string> = []
+    page.on("request", (request) => requested.push(`${request.method()} ${request.url()}`))
+    await page.goto(`${httpUrl}/login#token=of-the-last-start`, { waitUntil: "commit" })
+    await page.getByText("Invalid token.").waitFor()
+    // The first visit only changes the fragment of that form, and the second has a login already.
+    for (const _ of [1, 2]) {
+      await page.goto(loginUrl, { waitUntil: "commit" })
+      await page.getByText("Nothing is wrong").waitFor()
+      expect(page.url()).toBe(`${httpUrl}/`)
+    }
+    expect(requested.join()).not.toContain(loginUrl.split("=")[1])
+
+    await page.goto(`${own}/login#token=a`)
+    expect(await page.inputValue("[name=token]")).toBe("")
+    await page.goto(`${own}/#locks`)
+    await submit(page, "a")
+    await page.waitForURL(`${own}/#locks`)
   })
 
   it("logs in with the token, keeps separate logins for two servers, and refuses other origins", async () => {

@@ -67,7 +67,7 @@ export const sameIndex = (digest: string): string =>
   `  ✓ the same index   its SHA-256 is ${digest.slice(0, 12)}… on both stores\n`
 
 export const dashboardCommand = (store: string): string =>
-  `See the store at http://127.0.0.1:7412, after:\n  npx weft serve ${JSON.stringify(store)} --http-port 7412`
+  `To see the store, run this, and open the link that it prints:\n  npx weft serve ${JSON.stringify(store)} --http-port 7412`
 
 export const nextSteps = [
   "Next:",

@@ -5,9 +5,8 @@
  * const dashboard = Dashboard.routes({ path: "/weft", token, collections: [customers] }) // needs the store's `Backend`
  * ```
  *
- * With tokens, the dashboard first asks for one, and a user sees and changes only what `Permissions.permissions`
- * allows. Without tokens, it needs `allowAnyone`, or a loopback port of `Monitoring.layer`. Cross-site requests are
- * refused.
+ * The dashboard first asks for a token, and a user sees and changes only what `Permissions.permissions` allows. Without
+ * `token` or `users`, it makes a token, and prints a link with it to standard error. Cross-site requests are refused.
  */
 import * as ByteSize from "effect/ByteSize"
 import * as Context from "effect/Context"
@@ -28,20 +27,22 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { checkOptions, untraced } from "@weft/domain/internal/client"
 import { handlersFor, makeShared } from "./admin/handlers.ts"
-import { headers, type LoginOptions, makeLogin } from "./admin/login.ts"
+import { type LoginOptions, makeLogin } from "./admin/login.ts"
+import { showLoginLink } from "./admin/loginLink.ts"
+import { headers } from "./admin/loginPage.ts"
 import { OwnHandles } from "./admin/maps.ts"
 import { dashboardFiles } from "./admin/dashboardFiles.ts"
 import { tokensOf } from "./auth/Authenticator.ts"
 import type { Caller } from "./auth/Caller.ts"
 import { OfferedNames, reachesRawStore } from "./auth/rawStore.ts"
 import { duplicateProblem, failIfProblem, type Problem, updatesProblem } from "./auth/safety.ts"
-import { type Accepted, isBlank } from "./auth/Tokens.ts"
+import { type Accepted, generate, isBlank } from "./auth/Tokens.ts"
 import { openAudit, withAuditLog } from "./auth/withAuditLog.ts"
 import { withOwnIds } from "./auth/withOwnIds.ts"
 import { withPermissions } from "./auth/withPermissions.ts"
 import { AdminRpcs } from "./protocol/operators/AdminRpcs.ts"
 import { openCredentials } from "./serve/net/credentials.ts"
-import { IsOnLoopbackPort, keepOpen } from "./serve/net/httpLimits.ts"
+import { keepOpen } from "./serve/net/httpLimits.ts"
 
 /** Where the dashboard is served, who may use it, and what they may change. */
 export interface Options extends LoginOptions {
@@ -121,20 +122,8 @@ const secretProblem = ({ secret, token, users }: Options): Problem | undefined =
   secret === undefined || (token ?? users) !== undefined
     ? undefined
     : {
-        danger: "`secret` only signs logins, and a dashboard without tokens asks for no login",
+        danger: "`secret` only signs the logins of `token` and `users`, and the dashboard has neither",
         advice: "Set `token` or `users`, or leave `secret` out"
-      }
-
-/**
- * Returns a problem unless the options say who may enter. In the application's server, a request does not show whether
- * it is local: it may come through a proxy or a Unix socket, or have no address.
- */
-const accessProblem = ({ allowAnyone, token, users }: Options, isOnLoopbackPort: boolean): Problem | undefined =>
-  (token ?? users) !== undefined || allowAnyone === true || isOnLoopbackPort
-    ? undefined
-    : {
-        danger: "The dashboard has no tokens, so anyone who reaches your HTTP server could read and change all data",
-        advice: "Set `token` or `users`. If your own login guards these routes, set `allowAnyone`"
       }
 
 const notBlank = (accepted: Accepted): Accepted => [accepted].flat().filter((each) => !isBlank(each))
@@ -153,8 +142,8 @@ const usableTokensOf = Effect.fnUntraced(function* ({ token, updates, users }: O
  * Adds the dashboard to an HTTP server. The browser needs only plain requests, so `HttpRouter.toWebHandler` can serve
  * it, too. Programs may also call `AdminRpcs` over a WebSocket at `rpc`.
  *
- * - Errors: `Denied` without `token`, `users` or `allowAnyone`, if two users have the same token, or if `updates` or
- *   `secret` is set without tokens. With `audit`, `Unavailable` if the store does not respond.
+ * - Errors: `Denied` if two users have the same token, or if `updates` or `secret` is set without tokens.
+ *   With `audit`, `Unavailable` if the store does not respond.
  * - Cost: an open dashboard reads what it shows from the store.
  */
 export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Backend | HttpRouter.HttpRouter> => {
@@ -168,20 +157,23 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
     audit: true,
     names: true,
     secret: true,
+    proxy: true,
     allowAnyone: true
   })
   return HttpRouter.use(
     Effect.fnUntraced(function* (router) {
-      const { token, users } = yield* usableTokensOf(options)
-      yield* failIfProblem(updatesProblem(options) ?? secretProblem(options))
-      yield* failIfProblem(accessProblem(options, yield* IsOnLoopbackPort) ?? duplicateProblem({ token, users }))
+      // Not even a loopback port may be open: a proxy on this machine can make any visitor look local.
+      const hasLink = (options.token ?? options.users) === undefined && options.allowAnyone !== true
+      const madeToken = hasLink ? yield* generate : undefined
+      const { token = madeToken, users } = yield* usableTokensOf(options)
+      yield* failIfProblem(updatesProblem(options) ?? secretProblem(options) ?? duplicateProblem({ token, users }))
       const updates = options.updates?.pipe(
         Stream.map((update) => ({ token: update.token, users: users && update.users })),
         Stream.filter((update) => update.token !== undefined || update.users !== undefined)
       )
       const { authenticator } = yield* openCredentials({ token, users, updates })
       const rawStore = (yield* OfferedNames) === undefined
-      const { guard, login, logout } = makeLogin(authenticator, options, (who) =>
+      const { form, guard, login, logout } = makeLogin(authenticator, { ...options, hasLink }, (who) =>
         reachesRawStore({ token, rawStore }, who)
       )
       const servers = yield* serversOf(options, authenticator.needsToken)
@@ -194,6 +186,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
             Effect.provideService(HttpIncomingMessage.MaxBodySize, maxCallBytes)
           )
         )
+      yield* prefixedRouter.add("GET", "/login", form)
       yield* prefixedRouter.add("POST", "/login", login)
       yield* prefixedRouter.add("POST", "/logout", logout)
       yield* prefixedRouter.add("POST", "/rpc", call("post"))
@@ -205,6 +198,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
           path === "/" && lacksSlash(request) ? Effect.succeed(toFolder(folder)) : respond(request)
         )
       }
+      if (madeToken !== undefined) yield* showLoginLink(folder, madeToken)
     })
   )
 }

@@ -3,10 +3,8 @@
  * in the guard that `makeLogin` returns. A person sends the token once, in a form, and gets a signed cookie for the
  * later requests.
  */
-import { createHash, createHmac, randomBytes, timingSafeEqual } from "node:crypto"
 import { IncomingMessage } from "node:http"
 import { isIP } from "node:net"
-import type { Duplex } from "node:stream"
 import { TLSSocket } from "node:tls"
 import * as ByteSize from "effect/ByteSize"
 import * as Clock from "effect/Clock"
@@ -22,57 +20,19 @@ import type { Authenticator, Identity } from "../auth/Authenticator.ts"
 import type { Caller } from "../auth/Caller.ts"
 import { notOffered } from "../auth/rawStore.ts"
 import { type Refused, refusals } from "../auth/refusals.ts"
-import { hashOf, checkOfPlainToken } from "../protocol/connection/tokenProof.ts"
-import { isForwardedFromOutside, isFromBareProxy, isThisMachine } from "../serve/net/otherMachines.ts"
+import { checkOfPlainToken } from "../protocol/connection/tokenProof.ts"
+import { type ProxyOptions, reportedAddress } from "../serve/net/visitorAddress.ts"
+import { makeCookieSigner } from "./loginCookies.ts"
 import { LoginLimit, maxWrongTokens } from "./LoginLimit.ts"
+import { loginPageOf } from "./loginPage.ts"
 
 type Response = HttpServerResponse.HttpServerResponse
 
 /** The largest login form that the server reads. It is small, because the sender has not logged in yet. */
 const maxFormBytes = ByteSize.kibibytes(4)
 
-const digest = (text: string) => createHash("sha256").update(text).digest()
-
-/** Compares the hashes of two strings, so that the time it takes does not reveal how much of a secret was right. */
-const isEqualText = (a: string, b: string): boolean => timingSafeEqual(digest(a), digest(b))
-
-/**
- * The script of the login form. It adds the URL's fragment to the form's address, and the redirect after the login
- * keeps it. So a link that a colleague has shared still leads to its view.
- */
-const keepFragment = "document.forms[0].action+=location.hash"
-
-/** The HTTP headers of all files of the dashboard. */
-export const headers = {
-  "content-security-policy": `default-src 'self'; script-src 'self' 'sha256-${digest(keepFragment).toString("base64")}'; img-src data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'none'; form-action 'self'; base-uri 'none'`,
-  "cache-control": "no-cache",
-  // With "no-referrer", browsers post the login form with `Origin: null`, as sandboxed frames of other sites do.
-  "referrer-policy": "same-origin",
-  "x-content-type-options": "nosniff"
-}
-
-const loginPage = (status: number, problem = "") =>
-  HttpServerResponse.text(
-    `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>Weft</title>
-<style>:root{color-scheme:light dark;font:16px Inter,system-ui,sans-serif}form{max-width:20em;margin:20vh auto;display:grid;gap:12px}h1{margin:0}input,button{font:inherit;padding:9px 12px;border:1px solid #8886;border-radius:7px}button{background:#17706b;color:#fff;border:0}p{color:light-dark(#b93226,#f28b7d)}</style>
-<form method="post" action="login"><h1>Weft</h1><label for="token">Your token</label>
-<input id="token" name="token" type="password" autocomplete="current-password" autofocus required>
-<button>Open</button><p role="alert">${problem}</p></form><script>${keepFragment}</script></html>`,
-    { status, contentType: "text/html; charset=utf-8", headers }
-  )
-
 const crossSiteMessage =
   "This request may come from another website, so it was refused. Open the dashboard at the server's IP address or localhost, or add its name to the option `names` (--http-name)"
-
-const noTokenMessage =
-  "This dashboard has no token, so only its own machine may use it. Nothing was read or changed. Set the option `token` (WEFT_TOKEN). If a proxy checks all visitors, set `allowAnyone` (--allow-anyone)"
-
-/** A proxy on this machine connects from a loopback address, so only the request shows where a visitor is. */
-const isFromAnotherMachine = ({ headers, peerAddress, remoteAddress, source }: HttpServerRequest): boolean =>
-  [peerAddress, remoteAddress].some(Option.exists((address) => !isThisMachine(address))) ||
-  !isThisMachine(headers["host"]!.toLowerCase()) ||
-  isForwardedFromOutside(headers) ||
-  (source instanceof IncomingMessage && isFromBareProxy(source))
 
 const socketOf = ({ source }: HttpServerRequest) => (source instanceof IncomingMessage ? source.socket : undefined)
 
@@ -110,52 +70,17 @@ const cookieName = ({ headers }: HttpServerRequest): string =>
 const cookieOptions = (request: HttpServerRequest) =>
   ({ httpOnly: true, sameSite: "lax", secure: isHttps(request) }) as const
 
-const addressOf = ({ remoteAddress }: HttpServerRequest) => Option.getOrUndefined(remoteAddress)
+/** Only the option `proxy` makes a header count. With a forged one, a visitor could guess tokens without a limit. */
+const addressOf = ({ headers, remoteAddress }: HttpServerRequest, { proxy }: ProxyOptions) =>
+  (proxy === undefined ? undefined : reportedAddress(headers, proxy)) ?? Option.getOrUndefined(remoteAddress)
 
 const redirectToDashboard = HttpServerResponse.redirect("./", { status: 303 })
-
-/** How long a login lasts at most: a week. */
-const loginMillis = 7 * 24 * 3_600_000
 
 /**
  * The time by which logins expire. It comes from the process's own clock, not the store's: an error of some minutes
  * does no harm, and a login must not depend on the store.
  */
 const loginTime = Clock.currentTimeMillis
-
-/** How many logouts a process remembers. Beyond that, it forgets the oldest one. */
-const maxLogouts = 10_000
-
-/**
- * Makes and checks cookies. A cookie has the form `EXPIRY_ID.SIGNATURE`, with a random id. The signature covers the
- * expiry time, the id, and `hash`, which is the hash of the token that the person has logged in with.
- */
-const makeCookieSigner = (key: string | Buffer) => {
-  const ended = new Set<string>()
-  const cookieOfSocket = new Map<Duplex, string>()
-  const signed = (hash: Buffer, login: string) =>
-    `${login}.${createHmac("sha256", key).update(hash).update(login).digest("base64url")}`
-  return {
-    make: (hash: Buffer, nowMillis: number) =>
-      signed(hash, `${Math.floor(nowMillis) + loginMillis}_${randomBytes(12).toString("hex")}`),
-    isValid: (cookie: string, hash: Buffer, nowMillis: number): boolean =>
-      isEqualText(cookie, signed(hash, cookie.split(".")[0]!)) &&
-      nowMillis < Number.parseInt(cookie) &&
-      !ended.has(cookie),
-    /** Notes a WebSocket, which `end` closes. Otherwise the browser's other tabs would keep working. */
-    watch: (socket: Duplex, cookie: string): void => {
-      if (socket.destroyed) return
-      cookieOfSocket.set(socket, cookie)
-      socket.once("close", () => cookieOfSocket.delete(socket))
-    },
-    end: (cookie: string): void => {
-      // A login may come with any cookie, or none.
-      if (!/^\d{1,16}_\w{24}\.[\w-]{43}$/.test(cookie)) return
-      for (const [socket, its] of cookieOfSocket) if (its === cookie) socket.destroy()
-      if (ended.add(cookie).size > maxLogouts) ended.delete(ended.values().next().value!)
-    }
-  }
-}
 
 const cookieIn = (request: HttpServerRequest): string => request.cookies[cookieName(request)] ?? ""
 
@@ -166,15 +91,17 @@ const cookieIn = (request: HttpServerRequest): string => request.cookies[cookieN
 const makeLoginHandler = (
   authenticator: Authenticator,
   cookies: ReturnType<typeof makeCookieSigner>,
-  refused: Refused
+  refused: Refused,
+  options: Settings
 ) => {
   const limit = new LoginLimit()
+  const loginPage = loginPageOf(options.hasLink === true)
   return Effect.fnUntraced(function* (request: HttpServerRequest) {
     const form = yield* request.urlParamsBody.pipe(
       Effect.provideService(HttpIncomingMessage.MaxBodySize, maxFormBytes),
       Effect.orElseSucceed(() => UrlParams.empty)
     )
-    const who = addressOf(request)
+    const who = addressOf(request, options)
     const counted = limit.count(who, monotonicMillis(yield* Clock.Clock))
     if ("waitMillis" in counted) {
       const seconds = Math.ceil(counted.waitMillis / 1000)
@@ -196,21 +123,26 @@ const makeLoginHandler = (
     counted.undo()
     // No logout could reach the browser's previous login, once its cookie is replaced.
     cookies.end(cookieIn(request))
-    const cookie = cookies.make(hashOf(token), yield* loginTime)
+    const cookie = cookies.make(token, yield* loginTime)
     return HttpServerResponse.setCookieUnsafe(redirectToDashboard, cookieName(request), cookie, cookieOptions(request))
   })
 }
 
-export interface LoginOptions {
+export interface LoginOptions extends ProxyOptions {
   /** Names under which browsers reach the server. Its IP addresses and `localhost` always work. */
   readonly names?: ReadonlyArray<string> | undefined
   /**
-   * Signs the logins. Give all processes behind one address the same long random string, so that each accepts the logins
-   * of the others. Default: a random secret, so logins end with the process. It needs `token` or `users`.
+   * Signs the logins, so a new secret ends them all. Without one, a login is valid in each process that accepts its
+   * token, also after a restart. It needs `token` or `users`.
    */
   readonly secret?: Redacted.Redacted | undefined
   /** Lets every visitor do everything, if there are no tokens. Only for a server with its own login in front of it. */
   readonly allowAnyone?: boolean | undefined
+}
+
+interface Settings extends LoginOptions {
+  /** Whether the dashboard has made its token, and printed a link with it. */
+  readonly hasLink?: boolean
 }
 
 /**
@@ -219,25 +151,31 @@ export interface LoginOptions {
  */
 export const makeLogin = (
   authenticator: Authenticator,
-  { allowAnyone, names, secret }: LoginOptions,
+  options: Settings,
   admits: (identity: Identity) => boolean = () => true
 ) => {
   const refused = refusals()
-  const cookies = makeCookieSigner((secret && Redacted.value(secret)) || randomBytes(32))
+  const cookies = makeCookieSigner(options.secret)
+  const loginPage = loginPageOf(options.hasLink === true)
 
   const fromThisDashboard =
     <E, R>(respond: (request: HttpServerRequest) => Effect.Effect<Response, E, R>) =>
     (request: HttpServerRequest): Effect.Effect<Response, E, R> =>
-      isFromThisDashboard(request, names)
+      isFromThisDashboard(request, options.names)
         ? respond(request)
         : Effect.as(
-            refused({ what: "client", reason: "CrossSite", who: addressOf(request), message: crossSiteMessage }),
+            refused({
+              what: "client",
+              reason: "CrossSite",
+              who: addressOf(request, options),
+              message: crossSiteMessage
+            }),
             HttpServerResponse.text(crossSiteMessage, { status: 403 })
           )
 
   const refuse = (request: HttpServerRequest, message: string) =>
     Effect.as(
-      refused({ what: "client", reason: "Denied", who: addressOf(request), message }),
+      refused({ what: "client", reason: "Denied", who: addressOf(request, options), message }),
       authenticator.needsToken ? loginPage(403, message) : HttpServerResponse.text(message, { status: 403 })
     )
 
@@ -247,8 +185,6 @@ export const makeLogin = (
     respond: (request: HttpServerRequest, caller: Caller) => Effect.Effect<Response, E, R>
   ) =>
     fromThisDashboard((request) => {
-      if (!authenticator.needsToken && allowAnyone !== true && isFromAnotherMachine(request))
-        return refuse(request, noTokenMessage)
       // `identify` closes the socket that it gets when the token is revoked. Only a WebSocket needs that. Other
       // connections must stay open, because a proxy may use one of them for several people.
       const upgradedSocket = request.headers["upgrade"] === undefined ? undefined : socketOf(request)
@@ -276,5 +212,6 @@ export const makeLogin = (
     })
   )
 
-  return { guard, login: fromThisDashboard(makeLoginHandler(authenticator, cookies, refused)), logout }
+  const form = fromThisDashboard(() => Effect.succeed(loginPage(200)))
+  return { guard, form, login: fromThisDashboard(makeLoginHandler(authenticator, cookies, refused, options)), logout }
 }

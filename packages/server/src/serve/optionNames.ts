@@ -24,7 +24,14 @@ export const serverOptionNames = { ...listenOptionNames, ...storeNames }
 
 export const handlerOptionNames = { ...workLimitNames, login: true, maxClientBytes: true, maxLiveBytes: true }
 
-const apiNames = { ...handlerOptionNames, rawStore: true, origins: true, maxRequestBytes: true, maxLogins: true }
+const apiNames = {
+  ...handlerOptionNames,
+  rawStore: true,
+  origins: true,
+  proxy: true,
+  maxRequestBytes: true,
+  maxLogins: true
+}
 
 export const apiServerOptionNames = { ...serverOptionNames, ...apiNames }
 

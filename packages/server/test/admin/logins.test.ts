@@ -1,14 +1,17 @@
 /** Tests the dashboard's login: logout, expiry, and the rate limit on wrong tokens. */
 import { assert, it } from "@effect/vitest"
-import { Array, Effect, Logger, Option, Redacted } from "effect"
+import { Array, Effect, Logger, Option, Redacted, String } from "effect"
 import * as HttpServerRequest from "effect/http/HttpServerRequest"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import { TestClock } from "effect/testing"
-import { makeLogin } from "../../src/admin/login.ts"
+import { type LoginOptions, makeLogin } from "../../src/admin/login.ts"
 import { Authenticator } from "../../src/auth/Authenticator.ts"
+import { hash } from "../../src/auth/Tokens.ts"
 
-const start = (host = "localhost") => {
-  const { guard, login, logout } = makeLogin(new Authenticator({ token: Redacted.make("right") }), {})
+const right = Redacted.make("right")
+
+const start = (host = "localhost", token = right, options: LoginOptions = {}) => {
+  const { guard, login, logout } = makeLogin(new Authenticator({ token }), options)
   const request = (cookie: string, token = "", address?: string) =>
     HttpServerRequest.fromWeb(
       new Request("http://localhost/", {
@@ -37,9 +40,25 @@ it.effect("a logout invalidates only that login's cookie, and all cookies expire
     const { logIn, logOut, look } = start()
     const [first, second] = [yield* logIn, yield* logIn]
     assert.match((yield* logOut(first)).headers.getSetCookie()[0]!, /=; Max-Age=0/)
-    assert.deepStrictEqual(yield* look(first, `${first}.`, second), [401, 401, 200])
+    assert.deepStrictEqual(
+      yield* look(first, `${first}.`, first.replace(/\w+$/, String.toUpperCase), second),
+      [401, 401, 401, 200]
+    )
     yield* TestClock.adjust("7 days")
     assert.deepStrictEqual(yield* look(second, second.replace("=", "=9"), yield* logIn), [401, 401, 200])
+  })
+)
+
+it.effect("a login survives a restart, unless the token or the secret has changed", () =>
+  Effect.gen(function* () {
+    const cookie = yield* start().logIn
+    const restarted = [
+      start(),
+      start("localhost", hash(right)),
+      start("localhost", Redacted.make("other")),
+      start("localhost", right, { secret: Redacted.make("new") })
+    ]
+    assert.deepStrictEqual((yield* Effect.forEach(restarted, ({ look }) => look(cookie))).flat(), [200, 200, 401, 401])
   })
 )
 

@@ -1,16 +1,12 @@
 /** Who may see and change what on the dashboard, and how to mount the dashboard in another HTTP server. */
 import { assert, it } from "@effect/vitest"
-import { Effect, Layer, Logger, Option, Redacted, Schema, Stream } from "effect"
+import { Effect, Layer, Logger, Redacted, Schema, Stream } from "effect"
 import * as HttpRouter from "effect/http/HttpRouter"
-import * as HttpServerRequest from "effect/http/HttpServerRequest"
-import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import { DJobs, DMap, DQueue, Sessions, Store } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import * as Lock from "@weft/domain/Lock"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import { StoreError } from "@weft/domain/StoreError"
-import { type LoginOptions, makeLogin } from "../../src/admin/login.ts"
-import { Authenticator } from "../../src/auth/Authenticator.ts"
 import { audit, permissions } from "../../src/auth/Permissions.ts"
 import * as Dashboard from "../../src/Dashboard.ts"
 import { loggedIn, served } from "./servedDashboard.ts"
@@ -139,20 +135,8 @@ it.live("a readOnly dashboard denies writes even to an administrator", () =>
   }).pipe(Effect.scoped, Effect.provide(served({ token, readOnly: true })))
 )
 
-it.effect("a dashboard without tokens refuses other machines, and two users can't share a token", () =>
+it.effect("two users can't share a token", () =>
   Effect.gen(function* () {
-    const statusFor = (address: string, options: LoginOptions = {}) =>
-      makeLogin(new Authenticator({}), options)
-        .guard(401, () => Effect.succeed(HttpServerResponse.text("")))(
-          HttpServerRequest.fromWeb(new Request("http://localhost/", { headers: { host: "localhost" } })).modify({
-            remoteAddress: Option.some(address)
-          })
-        )
-        .pipe(Effect.map(({ status }) => status))
-    const addresses = ["127.0.0.1", "::1", "::ffff:127.0.0.1", "192.0.2.1", "::ffff:192.0.2.1"]
-    assert.deepStrictEqual(yield* Effect.forEach(addresses, (each) => statusFor(each)), [200, 200, 200, 403, 403])
-    assert.strictEqual(yield* statusFor("192.0.2.1", { allowAnyone: true }), 200)
-
     const dashboard = Layer.provide(Dashboard.routes({ users: { ...users, bob: users.ada } }), [
       HttpRouter.layer,
       MemoryBackend.layer()

@@ -276,8 +276,11 @@ describe("weft serve --module", () => {
         )
         const users = path.join(folder, "users.tokens")
         fs.writeFileSync(users, "ada:hers\n")
-        expect(yield* visit((yield* serveHere({}, ...module)).httpUrl)).toEqual(refused)
-        expect(yield* visit((yield* serveHere({}, ...module, "--raw-store")).httpUrl)).toEqual(shown)
+        const anyone = [...module, "--allow-anyone"]
+        expect(yield* visit((yield* serveHere({}, ...anyone)).httpUrl)).toEqual(refused)
+        expect(yield* visit((yield* serveHere({}, ...anyone, "--raw-store")).httpUrl)).toEqual(shown)
+        const made = yield* serveHere({}, ...module)
+        expect(yield* visit(made.httpUrl, made.loginUrl!.split("=")[1])).toEqual(shown)
         const { httpUrl } = yield* serveHere({ WEFT_TOKEN: "secret" }, ...module, "--users", users)
         expect(yield* visit(httpUrl, "secret")).toEqual(shown)
         expect(yield* visit(httpUrl, "hers")).toEqual(refused)

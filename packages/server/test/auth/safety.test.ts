@@ -1,9 +1,7 @@
 /** A server does not start with an option that should restrict its clients, but would have no effect. */
 import * as fs from "node:fs"
 import { createServer } from "node:http"
-import { connect } from "node:net"
 import { join } from "node:path"
-import { text } from "node:stream/consumers"
 import { Effect, Layer, Redacted, Stream } from "effect"
 import { HttpRouter } from "effect/http"
 import { RpcServer } from "effect/rpc"
@@ -17,7 +15,6 @@ import * as Monitoring from "../../src/Monitoring.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import * as Tcp from "../../src/Tcp.ts"
 import * as Tokens from "../../src/Tokens.ts"
-import { ask } from "../support/ask.ts"
 import { ada, authority, bob, server } from "../support/certificates.ts"
 import { app, login, notes, portOf, remote, visit } from "../support/endUsers.ts"
 import { runWeft } from "../support/runWeft.ts"
@@ -61,12 +58,6 @@ it.for<[string, Server, string]>([
   ["maxSubscriptions without the raw store", api({ users, maxSubscriptions: 1 }), "`maxSubscriptions`"],
   ["a dashboard with updates, but no tokens", Dashboard.routes({ updates }), "`updates`"],
   ["a dashboard with a secret, but no tokens", Dashboard.routes({ secret: token }), "`secret`"],
-  ["a mounted dashboard without tokens", Dashboard.routes({ token: undefined, readOnly: true }), "`allowAnyone`"],
-  [
-    "a public port with an open dashboard",
-    Monitoring.layer({ port: 0, host: "0.0.0.0" }, Dashboard.routes()),
-    "`allowAnyone`"
-  ],
   ["a blank token", route({ token: blank }), "A token is empty"],
   ["the hash of an empty token", raw({ token: Tokens.hash(empty) }), "A token is empty"]
 ])("a server refuses %s", async ([, layer, option]) => {
@@ -137,6 +128,10 @@ const outside = { "x-forwarded-for": "192.0.2.1, 127.0.0.1" }
 
 it.for<[string, StoreServer.OptionsWithCollections, Record<string, string>, unknown]>([
   ["refuses another machine", {}, outside, "Denied"],
+  ["refuses one in the header of its proxy", { proxy: "Fly-Client-IP" }, { "fly-client-ip": "192.0.2.1" }, "Denied"],
+  ["refuses one in X-Real-IP", {}, { "x-real-ip": "192.0.2.1" }, "Denied"],
+  ["refuses one in Forwarded", {}, { forwarded: 'proto=https;For="[2001:db8::1]:80"' }, "Denied"],
+  ["accepts this machine in Forwarded", {}, { forwarded: 'for="[::1]:80", for="[::ffff:127.0.0.1]"' }, 0],
   ["accepts this machine", {}, { "x-forwarded-for": "::1" }, 0],
   ["accepts another machine with allowAnyone", { allowAnyone: true }, outside, 0],
   ["accepts another machine with a login", { login }, outside, 0]
@@ -151,42 +146,6 @@ it.for<[string, StoreServer.OptionsWithCollections, Record<string, string>, unkn
 )
 
 describe("weft serve", () => {
-  it("without a token shows its dashboard to no visitor that a proxy forwards, unless it allows anyone", () =>
-    run(
-      Effect.gen(function* () {
-        const remotes = [
-          outside,
-          { "x-real-ip": "192.0.2.1" },
-          { forwarded: 'proto=https;For="[2001:db8::1]:80"' },
-          { host: "weft.shop.example" }
-        ]
-        const locals = [
-          {},
-          { "x-forwarded-for": "::ffff:127.0.0.1" },
-          { forwarded: 'for="[::1]:80"' },
-          { host: "weft.localhost:80" }
-        ]
-        const names = ["--http-name", "weft.shop.example", "--http-name", "weft.localhost"]
-        for (const [flags, status] of [
-          [names, 403],
-          [[...names, "--allow-anyone"], 200]
-        ] as const) {
-          const { httpUrl } = yield* serveHere({}, ...flags)
-          for (const headers of remotes) expect((yield* ask(httpUrl, { headers })).status).toBe(status)
-          for (const headers of locals) expect((yield* ask(httpUrl, { headers })).status).toBe(200)
-          // nginx sends HTTP/1.0, with the host of its upstream unless it is told to forward the visitor's.
-          const { host, port } = new URL(httpUrl)
-          const throughNginx = (name: string) =>
-            Effect.promise(() => {
-              const socket = connect(Number(port), "127.0.0.1")
-              socket.write(`GET / HTTP/1.0\r\nHost: ${name}\r\n\r\n`)
-              return text(socket).then((response) => Number(response.split(" ")[1]))
-            })
-          expect(yield* Effect.forEach([host, "localhost:80"], throughNginx)).toEqual([status, 200])
-        }
-      })
-    ))
-
   const weft = (...args: Array<string>) => Effect.promise(() => runWeft({})(...args))
   const refusalOf = (...flags: Array<string>) =>
     Effect.map(weft("serve", "memory", "--port", "0", ...flags), ({ errors }) => errors)

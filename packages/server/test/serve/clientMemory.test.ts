@@ -17,7 +17,7 @@ import { visitorAddress } from "../../src/serve/net/visitorAddress.ts"
 import * as StoreServer from "../../src/StoreServer.ts"
 import { blog, fill, posts, remote, permissions } from "../support/blog.ts"
 import { blogPage } from "../support/blogPage.ts"
-import { portOf, reasonOf } from "../support/endUsers.ts"
+import { app, login as siteLogin, portOf, reasonOf, remote as site, visit } from "../support/endUsers.ts"
 import { greeds, visitGreedily } from "../support/greedy.ts"
 import { longQueueTime } from "../support/longQueueTime.ts"
 import { run } from "../support/served.ts"
@@ -149,5 +149,31 @@ it.for([
 ])("a request from %s with X-Forwarded-For %s counts as coming from %s", ([remoteAddress, forwarded, expected]) => {
   const request = { socket: { remoteAddress }, headers: { "x-forwarded-for": forwarded } }
   // The function reads only these fields.
-  expect(visitorAddress(request as unknown as IncomingMessage)).toBe(expected)
+  expect(visitorAddress(request as unknown as IncomingMessage, {})).toBe(expected)
+})
+
+it.for([2, "Fly-Client-IP"])("with the proxy %s, one visitor's tabs don't keep another out of a full server", (proxy) =>
+  run(
+    Effect.gen(function* () {
+      const server = StoreServer.layerWith(app, { port: 0, login: siteLogin, maxConnections: 2, proxy })
+      const port = portOf(yield* Layer.build(Layer.provide(server, Store.layerMemory)))
+      for (const address of ["192.0.2.1", "192.0.2.1", "198.51.100.2"]) {
+        const headers = () => ({ "fly-client-ip": address, "x-forwarded-for": `${address}, 203.0.113.9` })
+        const { on } = yield* visit(port, { headers })
+        expect(yield* on(site.count({}))).toBe(0)
+      }
+    })
+  )
+)
+
+it.for<[string | number, Record<string, string>, string]>([
+  [2, { "x-forwarded-for": "198.51.100.1, 192.0.2.1,203.0.113.9" }, "192.0.2.1"],
+  [1, { "x-forwarded-for": "198.51.100.1, 10.0.0.7" }, "10.0.0.7"],
+  [2, { "x-forwarded-for": "198.51.100.1" }, "100.64.0.1"],
+  ["Fly-Client-IP", { "fly-client-ip": "2001:db8::7", "x-forwarded-for": "198.51.100.1" }, "2001:db8:0:0"],
+  ["Fly-Client-IP", { "x-forwarded-for": "198.51.100.1" }, "100.64.0.1"],
+  ["Forwarded", { forwarded: 'for=198.51.100.1, for="[2001:db8:1:2::7]:4711";proto=https' }, "2001:db8:1:2"]
+])("with the proxy %s, a request with %o counts as coming from %s", ([proxy, headers, expected]) => {
+  const request = { socket: { remoteAddress: "::ffff:100.64.0.1" }, headers }
+  expect(visitorAddress(request as unknown as IncomingMessage, { proxy })).toBe(expected)
 })

@@ -38,7 +38,12 @@ const serveShop = (options: StoreServer.Options, backend = MemoryBackend.layer()
 
 const serveHttp = (options: Monitoring.Options) =>
   Effect.map(
-    Layer.build(Layer.provide(Monitoring.layer({ port: 0, ...options }, Dashboard.routes()), MemoryBackend.layer())),
+    Layer.build(
+      Layer.provide(
+        Monitoring.layer({ port: 0, ...options }, Dashboard.routes({ allowAnyone: true })),
+        MemoryBackend.layer()
+      )
+    ),
     (context) => portOf(Context.get(context, HttpServer))
   )
 

@@ -21,7 +21,7 @@ export const serveStoreHere = Effect.fnUntraced(function* (
   environment: Record<string, string>,
   ...args: Array<string>
 ) {
-  const started = yield* Deferred.make<{ readonly url: string; readonly httpUrl: string }>()
+  const started = yield* Deferred.make<{ readonly url: string; readonly httpUrl: string; readonly loginUrl?: string }>()
   const logs: Array<string> = []
   const console: Console.Console = {
     ...globalThis.console,

@@ -36,6 +36,11 @@ export const optionKinds: ReadonlyMap<string, OptionKind> = new Map([
     "argv checkpointMigrations errorMigrations leave migrations origins ranges resultMigrations resumeAt"
   ),
   ...kind("an object", (value) => typeof value === "object", "indexes limits predicates rateLimit totals"),
+  ...kind(
+    "the name of a header, or a number of hops from 1",
+    (value) => (Predicate.isString(value) ? /^[a-z][\w-]*$/i.test(value) : Number.isInteger(value) && value > 0),
+    "proxy"
+  ),
   ...kind("a Schema", Predicate.hasProperty("ast"), "success tuple"),
   ...kind("Store, or a class from Store.named", Predicate.hasProperty("key"), "store"),
   ...kind(

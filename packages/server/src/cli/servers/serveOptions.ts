@@ -47,7 +47,7 @@ export const options = {
   ),
   rawStore: toggle(
     "raw-store",
-    "With --module: offers the whole store and the dashboard to everyone, not only to administrators"
+    "With --module: offers the whole store to all clients, and the dashboard to users, not only to administrators"
   ),
   origins: Flag.String("origin").pipe(
     Flag.withDescription(
@@ -55,6 +55,19 @@ export const options = {
     ),
     Flag.atLeast(0),
     Flag.map((origins) => (origins.length === 0 ? undefined : origins))
+  ),
+  proxy: Flag.String("proxy").pipe(
+    Flag.withSchema(
+      Schema.String.check(
+        Schema.makeFilter((text) => /^([1-9]\d?|[a-z][\w-]*)$/i.test(text) || "Expected a header or a number of hops")
+      )
+    ),
+    Flag.withDescription(
+      "The header in which your proxy reports a visitor's address, such as Fly-Client-IP, or the number of entries that your proxies add to X-Forwarded-For"
+    ),
+    Flag.map((text) => Number(text) || text),
+    Flag.optional,
+    Flag.map(Option.getOrUndefined)
   ),
   token,
   adminTokens: watchedFile(
@@ -77,7 +90,10 @@ export const options = {
     "With --tls-ca, instead of --admin: every certificate may use all that the server offers"
   ),
   audit: toggle("audit", "Keeps an audit log in the collection weft.audit"),
-  allowAnyone: toggle("allow-anyone", "Accepts remote connections without tokens or client certificates"),
+  allowAnyone: toggle(
+    "allow-anyone",
+    "Without tokens or client certificates: accepts remote connections, and opens the dashboard to everyone"
+  ),
   maxConnections: withDefault(Flag.Int("max-connections"), 1024, "Maximum number of open connections"),
   maxCalls: setting("max-calls", "Calls that each connection may have in flight. Default 10,000"),
   maxQueueTime: time("max-queue-time", "Time that a call may wait under overload. Default 500ms"),

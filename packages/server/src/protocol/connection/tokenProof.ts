@@ -14,16 +14,22 @@ export type TokenCheck = (hash: Buffer) => boolean
 
 const hmac = (key: string | Buffer, text: string): Buffer => createHmac("sha256", key).update(text).digest()
 const sha256 = (bytes: Uint8Array): Buffer => createHash("sha256").update(bytes).digest()
-const xor = (a: Buffer, b: Buffer): Uint8Array => a.map((byte, i) => byte ^ b[i]!)
-const keyOf = (token: Redacted.Redacted): Buffer => hmac(Redacted.value(token), "Client Key")
+export const xor = (a: Buffer, b: Buffer): Uint8Array => a.map((byte, i) => byte ^ b[i]!)
+export const keyOf = (token: Redacted.Redacted): Buffer => hmac(Redacted.value(token), "Client Key")
 
 export const hashOf = (token: Redacted.Redacted): Buffer => sha256(keyOf(token))
 
-/** Checks a response to a challenge. */
-export const checkOfProof = (proof: string, challenge: string): TokenCheck => {
+/** Whether `proof` is the key of the token with this hash, under `mask` and in hex digits. */
+export const isProof = (proof: string, mask: Buffer, hash: Buffer): boolean => {
   const masked = Buffer.from(proof, "hex")
-  return (hash) => masked.length === hash.length && timingSafeEqual(sha256(xor(masked, hmac(hash, challenge))), hash)
+  return masked.length === hash.length && timingSafeEqual(sha256(xor(masked, mask)), hash)
 }
+
+/** Checks a response to a challenge. */
+export const checkOfProof =
+  (proof: string, challenge: string): TokenCheck =>
+  (hash) =>
+    isProof(proof, hmac(hash, challenge), hash)
 
 /** Checks a token that a client has sent as it is, as browsers do. */
 export const checkOfPlainToken = (token: Redacted.Redacted): TokenCheck => {

@@ -17,11 +17,6 @@ import { refusals } from "../../auth/refusals.ts"
 import { type CredentialOptions, openCredentials } from "./credentials.ts"
 import { acceptTls } from "./httpTls.ts"
 
-/** Whether the routes are on a port of Weft's own, which only this machine can reach. */
-export const IsOnLoopbackPort = Context.Reference<boolean>("@weft/server/IsOnLoopbackPort", {
-  defaultValue: () => false
-})
-
 const OfPort = Context.Reference<Unauthenticated | undefined>("@weft/server/UnauthenticatedOfPort", {
   defaultValue: () => undefined
 })

@@ -7,41 +7,32 @@ import { Denied } from "@weft/domain/StoreError"
 import { isLoopback } from "@weft/raft/internal/net"
 import type { Identities } from "../../auth/Authenticator.ts"
 import type { ServerCertificates } from "./tls.ts"
-
-type Headers = Readonly<Record<string, string | ReadonlyArray<string> | undefined>>
+import { type Headers, hopsIn, type ProxyOptions } from "./visitorAddress.ts"
 
 /** Takes a name or an address, with or without brackets and a port. A server on `::` sees IPv4 behind `::ffff:`. */
-export const isThisMachine = (text: string): boolean => {
+const isThisMachine = (text: string): boolean => {
   const host = /^\[(.*)\]/.exec(text)?.[1] ?? text.replace(/^([^:]*):\d+$/, "$1")
   return isLoopback(host.replace(/^::ffff:/i, "")) || host.endsWith(".localhost")
 }
 
 /** Whether a proxy says that the request comes from another machine. A development proxy names only this one. */
-export const isForwardedFromOutside = (headers: Headers): boolean => {
-  const listed = ["x-forwarded-for", "x-real-ip"].flatMap((name) => headers[name]?.toString().split(",") ?? [])
-  const standard = Array.from(String(headers["forwarded"] ?? "").matchAll(/\bfor="?([^";,]*)/gi), (match) => match[1]!)
-  return [...listed, ...standard].some((hop) => hop.trim() !== "" && !isThisMachine(hop.trim()))
-}
+const isForwardedFromOutside = (headers: Headers, proxy: ProxyOptions["proxy"]): boolean =>
+  ["x-forwarded-for", "x-real-ip", "forwarded", ...(typeof proxy === "string" ? [proxy] : [])].some(
+    (name) => !hopsIn(headers, name).every(isThisMachine)
+  )
 
-/**
- * Whether a proxy hides both the visitor and the name that it used. A bare `proxy_pass` of nginx does that. It names
- * this very port as the host, and speaks HTTP/1.0, which no browser does.
- */
-export const isFromBareProxy = ({ headers, httpVersion, socket }: IncomingMessage): boolean =>
-  httpVersion === "1.0" && headers.host?.endsWith(`:${socket.localPort}`) === true
-
-interface Access extends Identities {
+interface Access extends Identities, ProxyOptions {
   readonly allowAnyone?: boolean | undefined
   readonly tls?: ServerCertificates | undefined
 }
 
 /** Returns why a server refuses the WebSocket of a request, if it has no credentials and a proxy has forwarded that. */
 export const refusalOfForwarded = (
-  { allowAnyone, login, tls, token, users }: Access,
+  { allowAnyone, login, proxy, tls, token, users }: Access,
   request: IncomingMessage | undefined
 ): Denied | undefined => {
   const isOnlyLocal = (token ?? users ?? login ?? tls?.ca) === undefined && allowAnyone !== true
-  if (!isOnlyLocal || request === undefined || !isForwardedFromOutside(request.headers)) return undefined
+  if (!isOnlyLocal || request === undefined || !isForwardedFromOutside(request.headers, proxy)) return undefined
   return new Denied({
     message:
       "This server has no tokens, so it refuses a client that a proxy forwards from another machine. Nothing was read or written. Set a token or a `login`. If the API is public, set `allowAnyone` (--allow-anyone)"

@@ -20,7 +20,7 @@ import { Account, CurrentAccount, type Memory, unauthenticated } from "../limits
 import { CountedStream } from "./CountedStream.ts"
 import { firstByte } from "./firstByte.ts"
 import { Upgraded } from "./Upgraded.ts"
-import { visitorAddress } from "./visitorAddress.ts"
+import { type ProxyOptions, visitorAddress } from "./visitorAddress.ts"
 
 /** The bytes of the present connection, if it is a WebSocket. */
 export const WebSocketStream = Context.Reference<Duplex | undefined>("@weft/server/WebSocketStream", {
@@ -39,7 +39,7 @@ interface Upgrade {
   readonly refusal?: Reason | undefined
 }
 
-export interface WebSocketOptions {
+export interface WebSocketOptions extends ProxyOptions {
   /**
    * The origins that may connect, such as `https://shop.example`. Otherwise any page could use the cookies, the network
    * and the certificate of its visitor. Default with a `login`, or in your own HTTP server: only pages of the same host
@@ -244,7 +244,7 @@ export const acceptWebSockets = (
             return yield* options.refused({ what: "client", reason: "WebSocket", who, message: result })
           }
           const { request, stream, webSocket } = result
-          const address = visitorAddress(request)
+          const address = visitorAddress(request, options)
           account.assignTo(unauthenticated, address)
           account.add(2 * payloadBytes([request.url, request.rawHeaders, request.headers], Number.POSITIVE_INFINITY))
           const limit = (maxBytes: number) => limitLines(webSocket, maxBytes, () => stream.destroy())
