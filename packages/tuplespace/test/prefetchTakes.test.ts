@@ -44,5 +44,5 @@ it.each(cases)("64 takes ($which) with $name share their round trips", ({ templa
     const taken = yield* taker.run(Tx.transact(Effect.andThen(prefetch([...templates, "no template"]), takes)))
     expect(taken.map(({ tuples }) => tuples)).toEqual(numbers.map((n) => [[kindOf(n), n]]))
     expect(reads).toBeOneOf([2, 3, 4])
-  }).pipe(Effect.scoped, (program) => Sim.make({ seed: 1 }).run(program))
+  }).pipe(Effect.scoped, (program) => Sim.make({ seed: 1 }).run(program as Effect.Effect<void, unknown>))
 )

@@ -36,7 +36,8 @@ export const readMerged = (
   let last: Key | undefined
   // Each chunk is larger than the last one, so a long series of deleted entries needs few chunks.
   for (let chunkLimit = limit, more = true; more && items.length < limit; chunkLimit *= 2) {
-    const own = journal.writesWithin({ start, end, reverse }, chunkLimit)
+    // With one more, the take that follows another in a transaction gets past its deletion in the first chunk.
+    const own = journal.writesWithin({ start, end, reverse }, chunkLimit + 1)
     // A stored entry that the transaction has deleted gives no item, so read one more entry for each deletion. Without
     // deletions, the limit stays the caller's. The attempt may have fetched exactly that range already.
     const wanted = own.reduce((sum, { kind }) => (kind === WriteKind.delete ? sum + 1 : sum), chunkLimit)
@@ -45,7 +46,7 @@ export const readMerged = (
     // there and the next chunk continues.
     const bound = nearerKey(
       reverse,
-      own.length >= chunkLimit ? own[own.length - 1]!.key : undefined,
+      own.length > chunkLimit ? own[own.length - 1]!.key : undefined,
       chunk.length >= wanted ? chunk[chunk.length - 1]!.key : undefined
     )
     let ownIndex = 0
