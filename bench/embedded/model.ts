@@ -9,9 +9,19 @@ import { below, range } from "../support/callers.ts"
  * - `queue` and `tuple` add one item, and take one.
  * - `worker` adds all its jobs, and then a worker with a handler for each caller runs them.
  * - `process` adds one job, and runs one.
- * - `mutex` holds the lock that all callers share, and yields meanwhile.
+ * - `mutex` holds the lock that all callers share, and yields meanwhile. `lock` does so with a free lock.
  */
-export type Work = "transfer" | "hot transfer" | "get" | "set" | "queue" | "tuple" | "worker" | "process" | "mutex"
+export type Work =
+  | "transfer"
+  | "hot transfer"
+  | "get"
+  | "set"
+  | "queue"
+  | "tuple"
+  | "worker"
+  | "process"
+  | "mutex"
+  | "lock"
 
 /** So many callers together repeat a work `count` times. */
 export interface Load {

@@ -32,6 +32,7 @@ const accounts = DMap.make("accounts", { key: Schema.String, value: Schema.Int }
 const space = StoreTupleSpace.make("space", { tuple: Schema.Tuple([Schema.String, Schema.Int]) })
 const mails = DJobs.make("mails", { value: User })
 const locks = Lock.make("locks")
+let lockCount = 0
 
 const transfer = Tx.fn("transfer")(function* ({ from, to }: Transfer) {
   yield* accounts.update(from, (balance) => balance - 1)
@@ -51,7 +52,8 @@ const works = {
       mails.add(anyUser()),
       mails.process(() => Effect.void)
     ),
-  mutex: () => locks.write("/accounts").withLock(Effect.yieldNow)
+  mutex: () => locks.write("/accounts").withLock(Effect.yieldNow),
+  lock: () => locks.write(`/files/${lockCount++ % 100}`).withLock(Effect.yieldNow)
 }
 
 const runJobs = ({ callers, count }: Load) => {

@@ -38,7 +38,11 @@ const cases: ReadonlyArray<Case> = [
   {
     system: "a file",
     margin: 1.3,
-    loads: [{ work: "transfer", callers: 64, count: 1280, attempts: 1, bytes: 20_500 }]
+    loads: [
+      { work: "transfer", callers: 64, count: 1280, attempts: 1, bytes: 20_500 },
+      { work: "lock", callers: 64, count: 320, attempts: 2, bytes: 92_000 },
+      { work: "tuple", callers: 64, count: 320, attempts: 2, bytes: 48_000 }
+    ]
   },
   {
     system: "typed calls",

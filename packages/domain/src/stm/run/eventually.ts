@@ -71,7 +71,7 @@ export const beginEventually = <R>(
     Effect.onExitPrimitive(firstTry(engine, work), () => void Deferred.doneUnsafe(waited, Effect.void))
   )
   if (Deferred.isDoneUnsafe(waited)) return Effect.void
-  if (work.kind === "release") return engine.grace.waitUnlessDown(Deferred.await(waited))
+  if (work.kind === "release") return engine.grace.waitForSignal(waited)
   engine.grace.addRequeue(fiber)
   return engine.grace.wait(Deferred.await(waited), Effect.void)
 }
@@ -209,7 +209,8 @@ const undo = <Id>(
 ): Effect.Effect<void, never, Id> =>
   Effect.withFiber(({ context }) => {
     const shape = Context.getUnsafe(context, store)
-    const release = Effect.andThen(settleUnknown(shape.engine, undone), outsideLocks(self))
+    const own = outsideLocks(self)
+    const release = Exit.isSuccess(undone) ? own : Effect.andThen(settleUnknown(shape.engine, undone), own)
     return eventually(shape.engine, release, Context.make(store, shape), kind)
   })
 
