@@ -31,6 +31,8 @@ export interface ClientRequest {
   readonly id: RequestId
   /** The stamps of the granted requests that the calling code on the client already holds in the same lock tree. */
   readonly holding: ReadonlyArray<Key>
+  /** Set if the server only reports the grant, and runs no transaction under the lock. */
+  readonly isOnlyGrant?: true
 }
 
 /**
@@ -49,28 +51,32 @@ export const rangeOf = (session: SessionRef, { series }: RequestId): Range => {
   return { start, end: prefixEnd(start), limit: 1 }
 }
 
-/**
- * Looks a request up. Returns its stamp if a copy of it has come before, `"late"` if a later request of its series has
- * come, or `undefined` if it is new. If the request has ended, its stamp is still returned, but no ticket or cleanup
- * action has that stamp any more.
- */
-export const find = (tx: TxView, session: SessionRef, id: RequestId): { readonly stamp: Key } | "late" | undefined => {
-  const [last] = tx.range(rangeOf(session, id))
-  if (last === undefined) return undefined
-  // The cast is right, because only `record` writes these cells.
-  const sequence = Number((cleanupOf(last.value) as Remove).nonce)
-  if (sequence === id.sequence) return { stamp: stampOf(last.key) }
-  return sequence > id.sequence ? "late" : undefined
+/** What the store knows of a request. */
+export interface Found {
+  /**
+   * Its stamp if a copy of it has come before, `"late"` if a later request of its series has come, or `undefined` if it
+   * is new. If the request has ended, no ticket or cleanup action has that stamp any more.
+   */
+  readonly earlier: { readonly stamp: Key } | "late" | undefined
+  /**
+   * Records a new request, whose cells this transaction appends with `index`. The transaction must have seen that the
+   * session exists.
+   */
+  readonly record: (index: number) => void
 }
 
-/**
- * Records a new request, whose cells this transaction appends with `index`. The transaction must have seen that the
- * session exists.
- */
-export const record = (tx: TxView, session: SessionRef, id: RequestId, index: number): void => {
-  const range = rangeOf(session, id)
-  for (const { key } of tx.range(range)) tx.delete(key)
-  tx.append(range.start, index, "", cleanupValue({ kind: "remove", keys: [], nonce: `${id.sequence}` }))
+/** Looks a request up, in the range of its series. */
+export const find = (tx: TxView, session: SessionRef, id: RequestId, range = rangeOf(session, id)): Found => {
+  const last = tx.range(range).at(0)
+  const record = (index: number): void => {
+    if (last !== undefined) tx.delete(last.key)
+    tx.append(range.start, index, "", cleanupValue({ kind: "remove", keys: [], nonce: `${id.sequence}` }))
+  }
+  if (last === undefined) return { earlier: undefined, record }
+  // The cast is right, because only `record` writes these cells.
+  const sequence = Number((cleanupOf(last.value) as Remove).nonce)
+  if (sequence === id.sequence) return { earlier: { stamp: stampOf(last.key) }, record }
+  return { earlier: sequence > id.sequence ? "late" : undefined, record }
 }
 
 /**
@@ -78,7 +84,7 @@ export const record = (tx: TxView, session: SessionRef, id: RequestId, index: nu
  * arrive before the request itself. The request is then recorded now, so that it does nothing when it arrives.
  */
 export const end = (tx: TxView, session: SessionRef, id: RequestId): Key | undefined => {
-  const found = find(tx, session, id)
-  if (found === undefined && tx.get(session.existsKey) !== undefined) record(tx, session, id, tx.nextIndex())
-  return typeof found === "object" ? found.stamp : undefined
+  const { earlier, record } = find(tx, session, id)
+  if (earlier === undefined && tx.get(session.existsKey) !== undefined) record(tx.nextIndex())
+  return typeof earlier === "object" ? earlier.stamp : undefined
 }

@@ -175,7 +175,12 @@ const endAndCleanUp = <Id>(store: StoreKey<Id>, id: string, isStopped: boolean):
  * with `Denied`, whose code is `SessionEnded`.
  */
 export const contextOf = (store: StoreKey<any>, id: string): Context.Context<never> =>
-  Context.make(OfClient, { store, session: attach(store, id) })
+  Context.make(OfClient, ofClient(store, id))
+
+/** Returns the value of `OfClient` in that context. */
+export const ofClient = (store: StoreKey<any>, id: string) => ({ store, session: attach(store, id) })
+
+export { OfClient }
 
 /**
  * Returns the session of the calling client. Fails with `InvalidInput` if the call names no session in this store. It
@@ -183,9 +188,9 @@ export const contextOf = (store: StoreKey<any>, id: string): Context.Context<nev
  * permissions.
  */
 export const current = <Id>(store: StoreKey<Id>): Effect.Effect<Sessions.Session, StoreError, Id> =>
-  Effect.flatMap(OfClient, (ofClient) =>
-    ofClient?.store.key === store.key
-      ? Sessions.current(store)
+  Effect.withFiber((fiber) =>
+    fiber.getRef(OfClient)?.store.key === store.key
+      ? Sessions.currentIn(fiber.context, store)
       : Effect.fail(
           invalidInput("This call needs a session of its client. Nothing was done. Use the client of @weft/server")
         )

@@ -20,6 +20,6 @@ export const grantOf = (
   ClientLocks.request(
     store,
     tree,
-    request,
+    { id: request.id, holding: request.holding, isOnlyGrant: true },
     request.ifFree ? lock.withLockIfFree(ClientLocks.grant) : Effect.asSome(lock.withLock(ClientLocks.grant))
   )

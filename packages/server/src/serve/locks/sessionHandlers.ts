@@ -5,12 +5,14 @@
 import * as Cause from "effect/Cause"
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
+import { memoize } from "effect/Function"
 import type { Headers } from "effect/http/Headers"
 import * as Option from "effect/Option"
 import * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { prefixEnd, successor } from "@weft/domain/core/keys/Key"
 import { encodeStringPrefix, stampLength } from "@weft/domain/core/keys/KeyCodec"
+import { setRecent } from "@weft/domain/core/setRecent"
 import { cleanupPrefix, existsKey, heldFor, prefixes } from "@weft/domain/core/sessions/SessionCells"
 import { Operation, type StoreKey } from "@weft/domain/unstable"
 import { ClientLocks, ClientSessions, type Fence, Fences } from "@weft/domain/internal"
@@ -116,13 +118,30 @@ const malformed = (header: string): Effect.Effect<never, StoreError> =>
     invalidInput(`The header ${header} is malformed, or names a store that this server does not have. Nothing was done`)
   )
 
-/** Returns the context in which `Sessions.current` is the session of a header. */
-const sessionContext = (stores: Stores, text: string): Effect.Effect<Context.Context<never>, StoreError> => {
-  const name = Option.getOrUndefined(decodeSession(text))
-  const store = name && stores.get(name.store)
-  if (name === undefined || store === undefined) return malformed(Header.sessionHeader)
-  return Effect.map(currentCaller, ({ user }) => ClientSessions.contextOf(store, sessionId(user, name.session)))
-}
+/** The sessions that calls have named lately, by their header. Decoding and hashing one costs a tenth of a lock. */
+const namedSessions = memoize((_: Stores) => new Map<string, { user: string | undefined; ofClient: SessionOfClient }>())
+const maxNamedSessions = 1024
+const maxCachedHeaderLength = 256
+
+type SessionOfClient = ReturnType<typeof ClientSessions.ofClient>
+
+/** Passes the session of a header to `use`. */
+const withSession = <A, E, R>(
+  stores: Stores,
+  text: string,
+  use: (session: SessionOfClient) => Effect.Effect<A, E, R>
+) =>
+  Effect.withFiber((fiber): Effect.Effect<A, E | StoreError, R> => {
+    const [{ user }, named] = [callerOf(fiber), namedSessions(stores)]
+    const known = named.get(text)
+    if (known !== undefined && known.user === user) return use(known.ofClient)
+    const name = Option.getOrUndefined(decodeSession(text))
+    const store = name && stores.get(name.store)
+    if (name === undefined || store === undefined) return malformed(Header.sessionHeader)
+    const ofClient = ClientSessions.ofClient(store, sessionId(user, name.session))
+    if (text.length <= maxCachedHeaderLength) setRecent(named, text, { user, ofClient }, maxNamedSessions)
+    return use(ofClient)
+  })
 
 /** Only the client knows the lease of its lock. It can also tell a lost lock from one in a copy of this store. */
 const ofClient = {
@@ -185,7 +204,7 @@ export const underHeaders = <A, E, R>(
   const fenced = (fences ?? foreign) === undefined ? call : underFences(stores, headers, call)
   return session === undefined
     ? fenced
-    : Effect.flatMap(sessionContext(stores, session), (context) => Effect.provideContext(fenced, context))
+    : withSession(stores, session, (ofClient) => Effect.provideService(fenced, ClientSessions.OfClient, ofClient))
 }
 
 /** Runs a stream under the session that its headers name. */
@@ -196,4 +215,8 @@ export const streamUnderHeaders = <A, E, R>(
 ): Stream.Stream<A, E | StoreError, R> =>
   session === undefined
     ? stream
-    : Stream.unwrap(Effect.map(sessionContext(stores, session), (context) => Stream.provideContext(stream, context)))
+    : Stream.unwrap(
+        withSession(stores, session, (ofClient) =>
+          Effect.succeed(Stream.provideService(stream, ClientSessions.OfClient, ofClient))
+        )
+      )

@@ -21,8 +21,9 @@ import * as Operation from "../../../stm/operations/Operation.ts"
 import { runAlone } from "../../../stm/run/runTransaction.ts"
 import { versioned } from "../../../stm/operations/withVersion.ts"
 import { retryUntil } from "../../../stm/waiting/retryUntil.ts"
-import type { LockError } from "../LockTree.ts"
+import { Holding, type LockError } from "../LockTree.ts"
 import { Guard } from "./Guard.ts"
+import type { Restore } from "./heldLocks.ts"
 import type { Queued } from "./requestUnderSession.ts"
 import { withinQuota } from "./WaiterQuota.ts"
 
@@ -153,6 +154,14 @@ export abstract class HeldRequest<Id> extends Guard<Id> {
 
   /** Checks once whether the request is granted. */
   abstract get isGranted(): Effect.Effect<boolean, Failure, Id>
+
+  /** A server that only reports a grant to its client has no work to fence or to interrupt, and releases nothing. */
+  override run<A, E, R>(self: Effect.Effect<A, E, R>, restore: Restore): Effect.Effect<A, E | LockError, R | Id> {
+    return Effect.withFiber((fiber): Effect.Effect<A, E | LockError, R | Id> => {
+      if (fiber.getRef(ClientRequests.Current)?.isOnlyGrant !== true) return super.run(self, restore)
+      return this.isLost ? this.failAsLost() : Effect.provideService(self, Holding, [this])
+    })
+  }
 
   /** Deletes the cleanup action and its tickets. */
   protected abstract deleteCells(tx: TxView): void

@@ -82,13 +82,14 @@ export const enqueue = <Id, Other extends string | undefined>(
   const { client, session } = requester
   const appendOnce = (tx: TxView): Appended | Other | { readonly stamp: Key } => {
     if (client === undefined) return append(tx)
-    tx.prefetch([session.existsKey], [ClientRequests.rangeOf(session, client.id), ...reads])
-    const earlier = ClientRequests.find(tx, session, client.id)
+    const series = ClientRequests.rangeOf(session, client.id)
+    tx.prefetch([session.existsKey], [series, ...reads])
+    const { earlier, record } = ClientRequests.find(tx, session, client.id, series)
     if (earlier === "late")
       throw invalidInput("This copy of a request came after its client had ended it. It did nothing")
     if (earlier !== undefined) return earlier
     const appended = append(tx)
-    if (typeof appended === "object") ClientRequests.record(tx, session, client.id, appended.index)
+    if (typeof appended === "object") record(appended.index)
     return appended
   }
   return withVersion(store, label, appendOnce, ({ value, version }): Effect.Effect<Queued | Other> => {
