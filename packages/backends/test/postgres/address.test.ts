@@ -62,7 +62,7 @@ const addresses: Readonly<Record<string, ReadonlyArray<string>>> = {
 }
 
 const waysTo = (host: string) =>
-  tlsOptionsToTry(new URL(`postgres://${host}/shop`), undefined, (name, _, done) =>
+  tlsOptionsToTry(new URL(`postgres://${host}/shop`), undefined, {}, (name, _, done) =>
     done(name in addresses ? null : new Error("ENOTFOUND"), addresses[name]?.map((address) => ({ address })) ?? [])
   )!
 

@@ -1,6 +1,7 @@
 /** The Redis store over TLS (`rediss://`): certificates, passwords, server names (SNI), Sentinels and clusters. */
 import type { AddressInfo } from "node:net"
 import { createServer } from "node:tls"
+import { createClient } from "redis"
 import { assert, it } from "@effect/vitest"
 import { Effect, Layer } from "effect"
 import { Backend } from "@weft/domain/Backend"
@@ -47,6 +48,45 @@ describeUnless(without, "Redis over TLS", () => {
         assert.match(yield* refused({ url: url.replace("s3cret", "wrong"), tls }), /^Denied: .* refuses this user/)
       })
     )
+  )
+
+  it.live("the advice of each error about a certificate works, for a URL and for a client", () =>
+    Effect.gen(function* () {
+      const { cert, certFile, key, keyFile } = yield* certificate
+      const port = yield* Effect.promise(freePort)
+      const files = { "tls-cert-file": certFile, "tls-key-file": keyFile, "tls-ca-cert-file": certFile }
+      yield* serverOf({ ...files, "tls-port": port })
+      const url = `rediss://localhost:${port}`
+      const outcome = (options: RedisBackend.Options) =>
+        Effect.match(Effect.scoped(open(options)), { onSuccess: () => "opened", onFailure: ({ message }) => message })
+      const steps = [
+        ["tls.ca=FILE", `tls.ca=${certFile}`, "set ca in", { ca: cert }],
+        ["serverName=NAME", "serverName=db.example", "set servername in", { servername: "db.example" }],
+        ["tls.cert=FILE", `tls.cert=${certFile}&tls.key=${keyFile}`, "set cert and key in", { cert, key }]
+      ] as const
+      const [query, socket] = [["namespace=a"], { tls: true } as const]
+      const both = () =>
+        Effect.all([outcome({ url: `${url}?${query.join("&")}` }), outcome({ client: createClient({ url, socket }) })])
+      const [ofUrl, ofClient] = yield* both()
+      assert.include(ofUrl, "tls.rejectUnauthorized=false")
+      assert.include(ofClient, "rejectUnauthorized: false")
+      for (const [urlAdvice, setting, clientAdvice, option] of steps) {
+        const [ofUrl, ofClient] = yield* both()
+        assert.include(ofUrl, urlAdvice)
+        assert.include(ofClient, clientAdvice)
+        query.push(setting)
+        Object.assign(socket, option)
+      }
+      assert.deepStrictEqual(yield* both(), ["opened", "opened"])
+
+      const unverified = `${url}?tls.rejectUnauthorized=false`
+      yield* Layer.build(builtIn.layer(`${unverified}&${steps[2][1]}`))
+      assert.strictEqual(yield* outcome({ url: unverified, tls: { cert, key } }), "opened")
+      const client = createClient({ url, socket: { tls: true, rejectUnauthorized: false, cert, key } })
+      assert.strictEqual(yield* outcome({ client }), "opened")
+      assert.include(yield* outcome({ url: unverified, tls: { ca: cert } }), "Leave one of them out")
+      assert.include(yield* outcome({ url: unverified.replace("rediss", "redis") }), "does not encrypt")
+    })
   )
 
   it.live("SNI is the host of the address, or serverName, but never an IP address", () =>

@@ -7,6 +7,7 @@ import * as Data from "effect/Data"
 import type { SqlError } from "effect/sql/SqlError"
 import { corrupt, denied, hasCode, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isOnClient } from "../shared/givenClient.ts"
 import { sqlStates } from "./sql/openSql.ts"
 
 /**
@@ -100,6 +101,13 @@ const tlsMismatchPattern = /does not support TLS|(SSL|no) encryption|SSL require
 /** Whether a server may accept a connection with TLS that it has refused without, or the other way round. PostgreSQL has no code for that. */
 export const wantsOtherTls = ({ reason }: SqlError): boolean => tlsMismatchPattern.test(Object(reason.cause).message)
 
+/** The driver and PgBouncer report a setting that they reject as a failure to connect. */
+const invalidSettingPattern =
+  /^(Unrecognized sslmode|Invalid (port|connect_timeout|percent-encoding|connection URL)|No username|unsupported startup)/
+
+/** The server refuses a session's setting: its value, its name, its syntax, or to change it. */
+const invalidSettingStates = ["22023", "42704", "42601", "55P02"]
+
 /** Classifies an error of the driver. `isSent`: whether the statement had a connection. */
 export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   const { _tag, cause } = error.reason
@@ -112,6 +120,9 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   const failed = (kind: Kind) =>
     new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" || mayFollowCommit })
   if (!isSent) {
+    if (invalidSettingStates.includes(state) || invalidSettingPattern.test(message)) return failed("invalidSetting")
+    if (state === "42501") return failed(message.includes("parameter") ? "invalidSetting" : "noConnect")
+    if (state === "ERR_TLS_CERT_ALTNAME_INVALID") return failed("otherName")
     // The driver has no code for a refusal of TLS.
     if (message.includes("does not support TLS")) return failed("noTls")
     // Node has no code that all its refusals of a certificate share. The server's complaint about the client's
@@ -136,16 +147,21 @@ export const migrationAdvice =
 
 /** `subject` names the store or its server. */
 export const toStoreError = (subject: string, { cause, kind, message: said }: CallFailed): StoreError => {
-  const text = (what: string, advice: string) => `${what} ${subject}: ${said}. Nothing was written. ${advice}`
+  const onClient = isOnClient(subject)
+  const text = (what: string, advice: string) =>
+    `${what} ${subject}: ${said}. Nothing was written. ${onClient ? (clientAdvice[kind] ?? advice.replace("the URL", "the client's address")) : advice}`
   switch (kind) {
     case "denied":
+    case "noConnect":
+    case "invalidSetting":
     case "untrusted":
+    case "otherName":
     case "noTls":
     case "noDatabase":
     case "standby":
     case "subscriber": {
       const [what, advice] = deniedMessages[kind]
-      return denied(text(what, said.includes("permission denied") ? migrationAdvice : advice))
+      return denied(text(what, kind === "denied" && said.includes("permission denied") ? migrationAdvice : advice))
     }
     case "corrupt":
       return corrupt(text("PostgreSQL has corrupted data for", "Keep a copy of the database, and restore a backup."))
@@ -162,12 +178,31 @@ export const toStoreError = (subject: string, { cause, kind, message: said }: Ca
   }
 }
 
+const unverified = "which encrypts, but lets a man in the middle read the password and the data."
+
+const overrides = "The store's option tls, if you set it, replaces the client's ssl."
+
+/** The driver reads the URL of a client itself, and knows fewer parameters than Weft. */
+const clientAdvice: { readonly [K in Kind]?: string } = {
+  invalidSetting:
+    "Correct it in the client's settings, or in its PG variable. If it is sslmode, remove sslmode from its URL, and give it the option ssl.",
+  untrusted: `Give the client ssl: { ca }, with the text of the CA that your provider publishes. Or ssl: { rejectUnauthorized: false }, ${unverified} ${overrides}`,
+  otherName: `Use a host that it lists, or add servername to the client's ssl, with such a name. ${overrides}`,
+  noTls: `Turn on TLS on the server. Or give the client ssl: false, which sends the data in clear. ${overrides}`
+}
+
 /** The kinds that become `Denied`, each with the beginning of its message and the advice. */
 const deniedMessages = {
   denied: ["PostgreSQL denies access to", "Check the URL, password and certificates."],
+  noConnect: ["PostgreSQL denies access to", "Grant the role CONNECT on the database."],
+  invalidSetting: ["A setting is invalid for", "Correct it in the URL, or in its PG variable."],
+  otherName: [
+    "The certificate is for another host than that of",
+    "Use a host that it lists. Or set sslmode=verify-ca in the URL, with your provider's CA in sslrootcert=FILE."
+  ],
   untrusted: [
     "The certificate can't be verified for",
-    "Add sslrootcert=FILE to the URL, with the CA that your provider publishes. Or set sslmode=no-verify, which encrypts, but lets a man in the middle read the password and the data."
+    `Add sslrootcert=FILE to the URL, with the CA that your provider publishes. The option tls.ca, if you set it, wins over that. Or replace the URL's TLS parameters by sslmode=no-verify, ${unverified}`
   ],
   noTls: [
     "There is no encrypted connection to",

@@ -37,7 +37,7 @@ const remedies =
   "To keep the data, don't restart the server yet. First run CONFIG SET appendonly yes, on each replica and node too. " +
   "Wait until INFO persistence shows aof_rewrite_in_progress:0, aof_rewrite_scheduled:0 and aof_last_bgrewrite_status:ok. " +
   "Then make it permanent, with CONFIG REWRITE, or by starting the server with --appendonly yes from now on. " +
-  "Or, in the URL or the options, set durability=memory if the data may be lost, or durability=external if the host keeps it in another way"
+  "Or, in the store's URL or options, set durability=memory if the data may be lost, or durability=external if the host keeps it in another way"
 
 const withoutAof = "has no append-only file, so a restart would lose acknowledged commits"
 

@@ -8,6 +8,8 @@ import * as Struct from "effect/Struct"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { fromQuery } from "../../Settings.ts"
+import { givenClient } from "../shared/givenClient.ts"
+import { mergeSettings } from "../shared/mergeSettings.ts"
 import { decodeUrl, reveal, splitUrl, withoutPassword } from "../shared/urlSecrets.ts"
 import { userClientKind, userClientSettings } from "./connections/clients.ts"
 import { keysOf } from "./keys.ts"
@@ -58,9 +60,8 @@ const invalid = (problem: string) => invalidInput(`${problem} Nothing was opened
 export const withUrl = <Options extends Location>(given: Options): Effect.Effect<Options, StoreError> => {
   const url = reveal(given.url)
   if (url?.includes("?") !== true) return Effect.succeed(given)
-  const defined = Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined))
   return decodeUrl(url, RedisSettings, settingsOfUrl(url)).pipe(
-    Effect.map((settings) => ({ ...given, ...settings, ...defined, url: settings.url })),
+    Effect.map((settings) => ({ ...mergeSettings(settings, given), url: settings.url })),
     Effect.mapError((why) =>
       invalid(
         `The options in "${withoutPassword(given.url!)}" are invalid: ${why}. A URL accepts ${Object.keys(RedisSettings.fields).slice(1).join(", ")}.`
@@ -86,6 +87,8 @@ const problemOf = (location: Location, keyPrefix: string): string | undefined =>
     return "The option tls or serverName was given, but redis:// does not encrypt. Use rediss://."
   // With an empty `ca`, Node would trust all public authorities.
   if (location.tls?.ca === "") return "The option tls.ca is empty."
+  if (location.tls?.ca !== undefined && location.tls.rejectUnauthorized === false)
+    return "With tls.rejectUnauthorized=false, tls.ca would verify nothing. Leave one of them out."
   if (client !== undefined && userClientKind(client) === undefined)
     return "The option client must come from createClient or createCluster of the package redis. For Sentinels, use the options url and sentinel."
   if (client !== undefined && (sentinel ?? location.tls ?? location.serverName) !== undefined)
@@ -124,7 +127,7 @@ export const locate = Effect.fnUntraced(function* (location: Location) {
   const keyPrefix = location.keyPrefix ?? String((client && userClientSettings(client).keyPrefix) ?? "")
   const problem = problemOf(location, keyPrefix)
   if (problem !== undefined) return yield* Effect.fail(invalid(problem))
-  const server = url === undefined ? "the given client" : withoutPassword(url)
+  const server = url === undefined ? givenClient : withoutPassword(url)
   const serverLabel = sentinel === undefined ? server : `${server}?sentinel=${sentinel}`
   const urls = nodeUrls(url ?? "") ?? []
   return {

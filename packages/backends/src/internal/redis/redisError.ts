@@ -7,6 +7,7 @@
  */
 import { closed, corrupt, denied, invalidInput, limitExceeded, unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { isOnClient } from "../shared/givenClient.ts"
 import { classNameOf } from "./redisPackage.ts"
 
 /**
@@ -38,6 +39,8 @@ export type Failure =
   | "untrusted"
   /** The address leads to something that cannot be used as it says. */
   | "misaddressed"
+  /** The server lacks a command that the store needs. */
+  | "unsupported"
   /** Keys of the namespace are missing, or have other contents. */
   | "corrupt"
   /** The store was closed. */
@@ -57,7 +60,7 @@ export class NotSent extends Error {}
 
 /** A failure that Weft has found by itself, and that a retry would not fix. */
 export class Refusal extends Error {
-  readonly failure: "denied" | "misaddressed"
+  readonly failure: "denied" | "misaddressed" | "unsupported"
 
   constructor(failure: Refusal["failure"], message: string) {
     super(message)
@@ -88,6 +91,7 @@ const failuresByCode: ReadonlyArray<readonly [RegExp, Failure]> = [
   [/^(NOAUTH|WRONGPASS|NOPERM|DENIED)\b/, "denied"],
   // Redis 7.0 and 7.2 say so if the user may run the script, but not one of its commands.
   [/^ERR (The user executing the script can't|ACL failure in script)/, "denied"],
+  [/^ERR unknown (sub)?command/i, "unsupported"],
   [/^ERR AUTH\b/, "denied"],
   [/^ERR max number of clients reached/, "refused"],
   [/^(WEFTCORRUPT|WRONGTYPE)\b/, "corrupt"]
@@ -138,6 +142,21 @@ export const textOf = (error: unknown): string =>
   // A server that does not know a command repeats its arguments, which may be a password.
   (error instanceof Error ? error.message : String(error)).replace(/,? with args beginning with:.*/s, "").trim()
 
+/** A client has its own settings, and the store's options for TLS are refused beside it. */
+const certificateAdvice = (error: unknown, onClient: boolean): string => {
+  const code = String(Object(error).code)
+  const set = (ofUrl: string, ofClient: string) =>
+    onClient
+      ? `set ${ofClient} in the client's option socket (in a cluster, defaults.socket)`
+      : `set ${ofUrl} in the URL`
+  // An alert is the server's refusal.
+  if (code.includes("ALERT"))
+    return `For a client certificate that the server trusts, ${set("tls.cert=FILE and tls.key=FILE", "cert and key")}.`
+  if (code.includes("ALTNAME"))
+    return `To use a name that the certificate lists, ${set("serverName=NAME", "servername")}.`
+  return `To trust your provider's CA, ${set("tls.ca=FILE", "ca")}. Or instead set ${onClient ? "rejectUnauthorized: false" : "tls.rejectUnauthorized=false"}, which encrypts, but lets a man in the middle read the password and the data.`
+}
+
 /** Explains a call that did not run. `storeLabel` is how the message names the store. */
 export const toStoreError = (storeLabel: string, failure: Failure, error: unknown): StoreError => {
   const detail = textOf(error)
@@ -161,7 +180,11 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
       )
     case "untrusted":
       return denied(
-        `The certificate for the Redis server of ${storeLabel} is not accepted (${detail}). Nothing was read or written. Check the URL, and the certificates in the option tls.`
+        `The certificate for the Redis server of ${storeLabel} is not accepted (${detail}). Nothing was read or written. ${certificateAdvice(error, isOnClient(storeLabel))}`
+      )
+    case "unsupported":
+      return denied(
+        `Weft can't use the Redis server of ${storeLabel} (${detail}). Nothing was read or written. Use a server that offers this, or another kind of store. @weft/backends/docs/operations/redis.md lists the hosts that don't.`
       )
     case "misaddressed":
       return invalidInput(
@@ -182,7 +205,7 @@ export const toStoreError = (storeLabel: string, failure: Failure, error: unknow
       )
     default:
       return unavailable(
-        `The Redis server of ${storeLabel} did not accept the call in time (${detail}). Nothing was written. Try again when it is reachable.`,
+        `The Redis server of ${storeLabel} did not accept the call in time (${detail}). Nothing was written. Check that it runs at that address, and whether it needs TLS (rediss://). Then try again.`,
         { cause: error }
       )
   }

@@ -12,6 +12,8 @@ export interface Certificates {
   readonly cert?: string | undefined
   /** The private key for `cert`. */
   readonly key?: string | undefined
+  /** `false` accepts any certificate, such as a self-signed one. That lets a man in the middle read all data. */
+  readonly rejectUnauthorized?: boolean | undefined
 }
 
 /** What `createClient` or `createCluster` of the package `redis` returns. */
@@ -30,7 +32,7 @@ export const RedisSettings = Schema.Struct({
     sentinelUsername: Schema.NonEmptyString,
     sentinelPassword: Settings.Secret,
     sentinelTls: Settings.Flag,
-    tls: Settings.ClientTls,
+    tls: Schema.Struct({ ...Settings.ClientTls.fields, ...Settings.optional({ rejectUnauthorized: Settings.Flag }) }),
     durability: DurabilitySetting,
     responseTimeout: Settings.Duration,
     outageTimeout: Settings.Duration,

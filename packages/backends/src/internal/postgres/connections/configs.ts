@@ -6,7 +6,8 @@ import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import { reveal } from "../../shared/urlSecrets.ts"
 import type { FindConfigs } from "./Endpoint.ts"
-import { tlsOptionsToTry } from "./tls.ts"
+import { type Address, addressOf } from "./environment.ts"
+import { type Certificates, tlsOptionsToTry } from "./tls.ts"
 import { hasSeveralHosts, isHostList, parseUrl } from "./url.ts"
 
 const refuse = (problem: string, advice: string): Effect.Effect<never, StoreError> =>
@@ -18,24 +19,33 @@ const refuseSeveralHosts = () =>
     "Name the primary, or an address that follows it: a name in DNS, a virtual IP or a pooler."
   )
 
-/** Returns the settings of the driver for each TLS mode that the URL allows. */
-export const configsOf = (
-  address: string,
-  tls: Parameters<typeof tlsOptionsToTry>[1]
-): Effect.Effect<FindConfigs, StoreError> => {
-  if (hasSeveralHosts(address)) return refuseSeveralHosts()
-  const url = parseUrl(address)
-  if (url === undefined)
-    return refuse("This is not the URL of a PostgreSQL server.", "Use postgres://user:password@host:5432/database.")
-  const ways = tlsOptionsToTry(url, tls)
+/** Checks a URL, and completes it from the environment. */
+export const resolveUrl = Effect.fnUntraced(function* (given: string, tls: Certificates | undefined) {
+  if (hasSeveralHosts(given)) return yield* refuseSeveralHosts()
+  if (parseUrl(given) === undefined)
+    return yield* refuse(
+      "This is not the URL of a PostgreSQL server.",
+      "Use postgres://user:password@host:5432/database."
+    )
+  const address = yield* addressOf(given, tls)
+  if (hasSeveralHosts(address.url)) return yield* refuseSeveralHosts()
+  yield* Effect.asVoid(configsOf(address, tls))
+  return address
+})
+
+/** Returns the settings of the driver for each TLS mode that the address allows. */
+export const configsOf = (address: Address, tls: Certificates | undefined): Effect.Effect<FindConfigs, StoreError> => {
+  const url = parseUrl(address.url)!
+  const ways = tlsOptionsToTry(url, tls, address.certificates)
   if (ways === undefined)
     return refuse(
-      "The sslmode of the URL is unknown.",
+      "The sslmode of the URL, or PGSSLMODE, is unknown.",
       "Use disable, allow, prefer, no-verify, require, verify-ca or verify-full."
     )
   // The driver understands `sslmode` differently. So it gets the address without it, and `ssl` instead.
   const common = {
     url: Redacted.make(url.href.replaceAll(/(?<=[?&])sslmode=[^&]*/g, "")),
+    startupParameters: address.startupParameters,
     ...(!url.searchParams.has("application_name") && { applicationName: "weft" })
   }
   return Effect.succeed(Effect.map(ways, (each) => each.map((ssl) => ({ ...common, ssl }))))

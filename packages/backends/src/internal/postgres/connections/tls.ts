@@ -12,7 +12,7 @@ import * as Effect from "effect/Effect"
 import { ConnectionError, SqlError } from "effect/sql/SqlError"
 import { hostOf } from "./url.ts"
 
-type Certificates = Pick<ConnectionOptions, "ca" | "cert" | "key">
+export type Certificates = Pick<ConnectionOptions, "ca" | "cert" | "key">
 
 /** The ways to connect, in the order in which to try them: with these options of TLS, or without it. */
 type Ways = ReadonlyArray<ConnectionOptions | false>
@@ -21,7 +21,7 @@ type Ways = ReadonlyArray<ConnectionOptions | false>
  * Returns the `sslmode` of a URL, or `undefined` if it has none. It also translates the parameters with which other
  * tools say the same. If certificates are given without a mode, the server's certificate is fully verified.
  */
-const modeOf = (parameters: URLSearchParams, certificates: Certificates | undefined): string | undefined => {
+export const modeOf = (parameters: URLSearchParams, certificates: Certificates | undefined): string | undefined => {
   // As in libpq, the last of several parameters counts. Postgres.js and asyncpg also accept a mode in `ssl`.
   const [mode, ssl] = [parameters.getAll("sslmode").at(-1), parameters.getAll("ssl").at(-1)]
   const named = mode ?? { true: "require", 1: "require", false: "disable", 0: "disable" }[ssl ?? ""] ?? ssl
@@ -88,20 +88,22 @@ const isPrivate = (host: string, lookup: Lookup): Effect.Effect<boolean, SqlErro
 
 /**
  * Returns how to find the ways to connect that a URL allows, or `undefined` for an unknown `sslmode`. Without a mode,
- * that may need the addresses of the host.
+ * that may need the addresses of the host. `defaults` are the certificates of the environment. They imply no mode,
+ * because they apply to each server, also to a local one without TLS.
  */
 export const tlsOptionsToTry = (
   url: URL,
   certificates: Certificates | undefined,
+  defaults: Certificates = {},
   lookup: Lookup = dns.lookup
 ): Effect.Effect<Ways, SqlError> | undefined => {
-  const verifyFull = { ...certificates }
+  const verifyFull = { ...defaults, ...certificates }
   // `verify-ca` checks only who has issued the certificate, and not the host name. That is safe only with a private CA,
   // because anybody can get some certificate from a public CA. So without `ca`, the host name is checked, too.
   const verifyCa = verifyFull.ca === undefined ? verifyFull : { ...verifyFull, checkServerIdentity: () => undefined }
   const noVerify = { ...verifyFull, rejectUnauthorized: false }
   const encrypted = verifyFull.ca === undefined ? noVerify : verifyCa
-  const mode = modeOf(url.searchParams, certificates)
+  const mode = modeOf(url.searchParams, certificates) && modeOf(url.searchParams, verifyFull)
   const ways = new Map<string, Ways>([
     ["disable", [false]],
     ["allow", [false, encrypted]],

@@ -60,6 +60,24 @@ export const parseUrl = (address: string): URL | undefined => {
   return /^postgres(ql)?:/.test(start) ? (URL.parse(url) ?? undefined) : undefined
 }
 
+/** Returns the parameters of a URL, with its host, port, user, password and database under their names in libpq. */
+export const parametersOf = (address: string): URLSearchParams => {
+  const url = parseUrl(address) ?? new URL("postgres://")
+  const host = /^(\/|$)/.test(splitUrl(address).location) ? "" : url.hostname
+  const parts = { host, port: url.port, user: url.username, password: url.password, dbname: url.pathname.slice(1) }
+  const named = Object.entries(parts).flatMap(([name, value]) => (value === "" ? [] : [[name, decodeText(value)]]))
+  return new URLSearchParams(Object.fromEntries([...named, ...url.searchParams]))
+}
+
+/** Appends parameters to a URL. */
+export const withParameters = (address: string, parameters: ReadonlyArray<readonly [string, string]>): string => {
+  const url = parseUrl(address)
+  if (url === undefined || parameters.length === 0) return address
+  const added = parameters.map(([name, value]) => `${name}=${encodeURIComponent(value)}`)
+  url.search = [url.search.slice(1), ...added].filter((each) => each !== "").join("&")
+  return url.href
+}
+
 /** Returns the host of a URL, or the folder of its Unix socket, as the driver does. */
 export const hostOf = ({ hostname, searchParams }: URL): string =>
   searchParams.getAll("host").at(-1) ?? (decodeText(hostname).replace(/^\[(.*)\]$/, "$1") || "localhost")

@@ -40,27 +40,36 @@ export const aclName = (call: string): string =>
     .toLowerCase()
 
 /**
- * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make.
+ * ARGV[1] has the calls, and ARGV[2] the keys, as JSON. Returns the indexes of the calls that the user may not make,
+ * those of the calls that the server does not know, and whether a script gets the server's replication id (`serverLua`).
  * Each command is tested on the first key. The other keys are tested only with HGET and HSET. That is enough, because
  * an ACL gives permission to read or to write a key, whatever the command.
  */
 const checkScript = `
-local denied, keys = {}, cjson.decode(ARGV[2])
-if not redis.acl_check_cmd then return denied end
-for i, call in ipairs(cjson.decode(ARGV[1])) do
+local denied, unknown, keys = {}, {}, cjson.decode(ARGV[2])
+for i, call in ipairs(redis.acl_check_cmd and cjson.decode(ARGV[1]) or {}) do
   local count = not string.find(call, ' KEY%f[%W]') and 1 or string.find(call, '^H[GS]ET ') and #keys or math.min(#keys, 1)
   for j = 1, count do
     local words = {}
     for word in string.gmatch(call, '%S+') do words[#words + 1] = word == 'KEY' and keys[j] or word end
-    if not redis.acl_check_cmd(unpack(words)) then
-      denied[#denied + 1] = i - 1
+    local isKnown, isAllowed = pcall(redis.acl_check_cmd, unpack(words))
+    if not (isKnown and isAllowed) then
+      table.insert(isKnown and denied or unknown, i - 1)
       break
     end
   end
 end
-return denied`
+local info = redis.pcall('INFO', 'replication')
+return { denied, unknown, type(info) == 'string' and string.find(info, 'master_replid:', 1, true) and 1 or 0 }`
 
-/** Rejects with a `Refusal` that names all commands that the user may not run on `keys`. */
+/**
+ * Only the replication id shows each failover, and only in the script of a commit is it sure to be that of the server
+ * which commits. Behind a host's proxy, the connection outlives a failover.
+ */
+const withoutServerId =
+  "its scripts get no master_replid from INFO, so commits that a failover loses would go unnoticed"
+
+/** Rejects with a `Refusal` that names all commands that the server lacks, or that the user may not run on `keys`. */
 export const checkCommands = async (
   ask: Client["ask"],
   keys: ReadonlyArray<string>,
@@ -68,8 +77,13 @@ export const checkCommands = async (
 ): Promise<void> => {
   const calls = isCluster ? [...neededCommands, ...clusterCommands] : neededCommands
   const check = ["EVAL", checkScript, "0", JSON.stringify(calls), JSON.stringify(keys)]
-  const denied = ((await ask(check)) as ReadonlyArray<number>).map((i) => `+${aclName(calls[i]!)}`)
-  if (denied.length === 0) return
+  // The cast is safe, because the script returns this.
+  const [forbidden, unknown, hasServerId] = (await ask(check)) as [Array<number>, Array<number>, number]
+  if (unknown.length > 0)
+    throw new Refusal("unsupported", `it lacks ${unknown.map((i) => aclName(calls[i]!)).join(", ")}`)
+  if (forbidden.length === 0 && hasServerId === 0) throw new Refusal("unsupported", withoutServerId)
+  if (forbidden.length === 0) return
+  const denied = forbidden.map((i) => `+${aclName(calls[i]!)}`)
   const pattern = keys[0] === undefined ? "" : ` on the keys ~${keys[0].slice(0, keys[0].lastIndexOf("}") + 1)}*`
   throw new Refusal("denied", `NOPERM: the user needs ${denied.join(" ")}${pattern}`)
 }

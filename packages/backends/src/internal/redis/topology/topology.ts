@@ -108,7 +108,7 @@ const fromSingleServer = async (target: Target, options: Options): Promise<Topol
   }
   try {
     const info = String(await link.ask(["INFO"]))
-    refuseSentinel(info)
+    refuseSentinel(info, options.client !== undefined)
     if (!info.includes("cluster_enabled:1")) return singlePrimaryTopology(link, open, close, options)
     // Checks the ACL for the cluster's commands now, so that one error lists all forbidden commands, not only the
     // first.
@@ -121,12 +121,12 @@ const fromSingleServer = async (target: Target, options: Options): Promise<Topol
   return undefined
 }
 
-const refuseSentinel = (info: string): void => {
+const refuseSentinel = (info: string, isClient = false): void => {
   if (!/^(redis|server)_mode:sentinel/m.test(info)) return
   const names = Array.from(info.matchAll(/^master\d+:name=([^,]*)/gm), ([, name]) => `?sentinel=${name}`)
   throw new Refusal(
     "misaddressed",
-    `The server is a Sentinel, which has no data. Add the name of its primary to the URL: ${names.join(" or ") || "?sentinel=NAME"}.`
+    `The server is a Sentinel, which has no data. ${isClient ? "Pass the option url instead of a client. " : ""}Add the name of its primary to the URL: ${names.join(" or ") || "?sentinel=NAME"}.`
   )
 }
 
