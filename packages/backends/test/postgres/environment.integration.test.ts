@@ -2,10 +2,11 @@
 import * as fs from "node:fs"
 import * as path from "node:path"
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
-import { Effect, Exit, Layer, Redacted, Scope } from "effect"
-import { afterAll, afterEach, beforeAll, expect, it, vi } from "vitest"
+import { Effect, Exit, type Layer, Redacted, Scope } from "effect"
+import { afterAll, beforeAll, expect, it } from "vitest"
 import { DCounter, Store } from "@weft/domain"
 import * as Backends from "../../src/Backends.ts"
+import { Environment } from "../../src/internal/postgres/connections/environment.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
 import { certificate, withoutOpenssl } from "../services/certificate.ts"
 import { describeUnless } from "../services/describeUnless.ts"
@@ -39,7 +40,6 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "opening a PostgreSQL stor
     await open(server.url)
   })
   afterAll(() => Promise.all([server.remove(), Effect.runPromise(Scope.close(scope, Exit.void))]))
-  afterEach(() => void vi.unstubAllEnvs())
 
   const sessions = `select distinct concat_ws(' ', usename, datname, case when ssl then 'tls' else 'clear' end) as session
     from pg_stat_activity join pg_stat_ssl using (pid) where application_name = `
@@ -47,14 +47,13 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "opening a PostgreSQL stor
 
   /** Returns the user, the database and the encryption of the store's connections, or its error. */
   const open = (given: string | PostgresBackend.Options, variables: Record<string, string> = {}) => {
-    vi.unstubAllEnvs()
     const PGAPPNAME = `test${++opened}`
-    for (const [name, value] of Object.entries({ PGAPPNAME, ...variables })) vi.stubEnv(name, value)
     const backend: Layer.Layer<any, any> =
       typeof given === "string" ? Backends.layer(given) : PostgresBackend.layer(given)
-    const ask = Effect.promise(() => (vi.unstubAllEnvs(), server.ask(`${sessions}'${PGAPPNAME}'`)))
+    const ask = Effect.promise(() => server.ask(`${sessions}'${PGAPPNAME}'`))
     return Effect.andThen(DCounter.make("visits").add(1), ask).pipe(
       Effect.provide(Store.layer(backend)),
+      Effect.provideService(Environment, { PGAPPNAME, ...variables }),
       Effect.match({ onSuccess: (rows) => rows.map(({ session }) => session).join(), onFailure: (e) => e.message }),
       Effect.runPromise
     )
@@ -87,6 +86,17 @@ describeUnless(withoutPostgres() ?? withoutOpenssl(), "opening a PostgreSQL stor
       const usual = { PGTZ: "Asia/Tokyo", PGDATESTYLE: "German", PGGEQO: "default", PGCLIENTENCODING: "utf8" }
       expect(await open(given, { ...usual, PGGSSENCMODE: "disable", PGHOSTADDR: "127.0.0.1" })).toMatch(/^weft weft/)
     }
+  })
+
+  it("the stores of a client share their connections, also if a variable completes it", async () => {
+    const given = client(server.url)
+    const stores = Effect.forEach(["a", "b"], (namespace) => PostgresBackend.make({ ...given, namespace }))
+    const [first, second] = await stores.pipe(
+      Effect.scoped,
+      Effect.provideService(Environment, { PGAPPNAME: "shared" }),
+      Effect.runPromise
+    )
+    expect(first!.capabilities.connections!()).toBe(second!.capabilities.connections!())
   })
 
   it("the variables of TLS are obeyed for a URL", async () => {

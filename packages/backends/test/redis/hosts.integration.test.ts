@@ -20,7 +20,7 @@ describeUnless(withoutRedis(), "a restricted Redis server", () => {
       for (const options of [{ url }, { client: createClient({ url }) }]) {
         const { message } = yield* Effect.flip(open(options))
         assert.match(message, /^Denied: Weft can't use the Redis server/)
-        assert.include(message, why)
+        assert.include(message, why!)
       }
       assert.match(yield* Effect.promise(() => server.ask("DBSIZE")), /^\D*0$/)
     })

@@ -175,5 +175,6 @@ it.for<[string | number, Record<string, string>, string]>([
   ["Forwarded", { forwarded: 'for=198.51.100.1, for="[2001:db8:1:2::7]:4711";proto=https' }, "2001:db8:1:2"]
 ])("with the proxy %s, a request with %o counts as coming from %s", ([proxy, headers, expected]) => {
   const request = { socket: { remoteAddress: "::ffff:100.64.0.1" }, headers }
+  // The function reads only these fields.
   expect(visitorAddress(request as unknown as IncomingMessage, { proxy })).toBe(expected)
 })

@@ -120,7 +120,9 @@ export const callFailed = (error: SqlError, isSent: boolean): CallFailed => {
   const failed = (kind: Kind) =>
     new CallFailed({ kind, message, cause, mayHaveRun: kind === "lost" || mayFollowCommit })
   if (!isSent) {
+    // The driver and PgBouncer have no code for an invalid setting.
     if (invalidSettingStates.includes(state) || invalidSettingPattern.test(message)) return failed("invalidSetting")
+    // PostgreSQL has no code that tells a forbidden setting from a forbidden database.
     if (state === "42501") return failed(message.includes("parameter") ? "invalidSetting" : "noConnect")
     if (state === "ERR_TLS_CERT_ALTNAME_INVALID") return failed("otherName")
     // The driver has no code for a refusal of TLS.

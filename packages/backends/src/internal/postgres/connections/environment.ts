@@ -7,6 +7,7 @@
  */
 import { existsSync } from "node:fs"
 import type * as PgConnection from "@effect/sql-pg/PgConnection"
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import * as Record from "effect/Record"
 import * as Redacted from "effect/Redacted"
@@ -58,13 +59,25 @@ const metValues = {
   PGTARGETSESSIONATTRS: /^(any|read-write|primary|prefer-standby)$/
 }
 
-const variable = (name: string): string | undefined => process.env[name] || undefined
+type Variables = Readonly<Record<string, string | undefined>>
+
+/** Tests replace it. It is no `Config`, because an application's own provider may not read the environment. */
+export const Environment = Context.Reference<Variables>("@weft/backends/PostgresEnvironment", {
+  defaultValue: () => process.env
+})
+
+const variables = Effect.map(Environment, (all) => (name: string) => all[name] || undefined)
+
+type Variable = Effect.Success<typeof variables>
 
 const refuse = (name: string, problem: string, advice = `Unset ${name} for this process.`) =>
-  invalidInput(`The environment has ${name}=${variable(name)}, ${problem}. Nothing was opened. ${advice}`)
+  Effect.flatMap(Environment, (all) =>
+    invalidInput(`The environment has ${name}=${all[name]}, ${problem}. Nothing was opened. ${advice}`)
+  )
 
 /** Returns the parameters that the variables add to `given`, except those of TLS. */
 const addedParameters = Effect.fnUntraced(function* (given: URLSearchParams, isClient: boolean) {
+  const variable = yield* variables
   const added = new URLSearchParams()
   for (const [name, parameter] of Object.entries(parameterNames)) {
     const value = variable(name)
@@ -81,7 +94,7 @@ const addedParameters = Effect.fnUntraced(function* (given: URLSearchParams, isC
     return yield* refuse("PGPASSFILE", "but Weft reads no password file", "Set PGPASSWORD, or unset PGPASSFILE.")
   // A URL with neither has no store to leave (`requireDatabase`).
   if (!isClient && !given.has("dbname") && !given.has("user")) return added
-  const user = given.get("user") ?? process.env["USER"] ?? process.env["USERNAME"]
+  const user = given.get("user") ?? variable("USER") ?? variable("USERNAME")
   for (const [name, parameter, option, before] of [
     ["PGHOST", "host", "host", "localhost"],
     ["PGPORT", "port", "port", "5432"],
@@ -104,7 +117,7 @@ const addedParameters = Effect.fnUntraced(function* (given: URLSearchParams, isC
 })
 
 /** Returns the `sslmode` of the environment, and the variable that has it. */
-const sslMode = (): readonly [name: string, mode: string | undefined] =>
+const sslMode = (variable: Variable): readonly [name: string, mode: string | undefined] =>
   variable("PGSSLMODE") === undefined && variable("PGREQUIRESSL")?.startsWith("1")
     ? ["PGREQUIRESSL", "require"]
     : ["PGSSLMODE", variable("PGSSLMODE")]
@@ -112,12 +125,13 @@ const sslMode = (): readonly [name: string, mode: string | undefined] =>
 const allowsClearText = (mode: string): boolean => ["disable", "allow", "prefer"].includes(mode)
 
 const readPem = (name: string) =>
-  Effect.mapError(Schema.decodeUnknownEffect(Settings.Pem)(variable(name)), () =>
-    refuse(name, "which is not a readable file", `Correct ${name}, or unset it.`)
+  Effect.flatMap(Environment, (all) => Schema.decodeUnknownEffect(Settings.Pem)(all[name])).pipe(
+    Effect.catch(() => refuse(name, "which is not a readable file", `Correct ${name}, or unset it.`))
   )
 
 /** Returns the certificates that the variables add to `given`. */
 const addedCertificates = Effect.fnUntraced(function* (given: Certificates | undefined, parameters: URLSearchParams) {
+  const variable = yield* variables
   if (modeOf(parameters, given) === "disable") return {}
   const hasCa = given?.ca === undefined && !parameters.has("sslrootcert") && variable("PGSSLROOTCERT") !== undefined
   // For libpq, a missing file means that there is no certificate. People use that to hide the one in their home.
@@ -131,7 +145,7 @@ const addedCertificates = Effect.fnUntraced(function* (given: Certificates | und
 })
 
 /** Returns the settings that the variables add to those of a session. */
-const addedSession = (given: Readonly<Record<string, string>> = {}): Record<string, string> => {
+const addedSession = (variable: Variable, given: Readonly<Record<string, string>> = {}): Record<string, string> => {
   const names = Object.keys(given).map((name) => name.toLowerCase())
   const all = Record.fromEntries(Object.entries(sessionNames).map(([name, key]) => [key, variable(name) ?? "default"]))
   return Record.filter(all, (value, key) => value.toLowerCase() !== "default" && !names.includes(key))
@@ -146,9 +160,10 @@ export interface Address {
 
 /** Completes a URL that `parseUrl` accepts. `tls` has its certificates. */
 export const addressOf = Effect.fnUntraced(function* (url: string, tls: Certificates | undefined) {
+  const variable = yield* variables
   const given = parametersOf(url)
   const added = new URLSearchParams()
-  const [name, mode] = sslMode()
+  const [name, mode] = sslMode(variable)
   if (mode !== undefined && !given.has("sslmode") && !given.has("ssl")) {
     if (modeOf(given, tls) === "verify-full" && (allowsClearText(mode) || mode === "no-verify"))
       return yield* refuse(
@@ -168,7 +183,7 @@ export const addressOf = Effect.fnUntraced(function* (url: string, tls: Certific
   return {
     url: withParameters(url, [...added, ...(yield* addedParameters(given, false))]),
     certificates: yield* addedCertificates(tls, all),
-    startupParameters: addedSession()
+    startupParameters: addedSession(variable)
   } satisfies Address
 })
 
@@ -177,6 +192,7 @@ export const addressOf = Effect.fnUntraced(function* (url: string, tls: Certific
  * the store obeyed one that asks for TLS. Such a variable is refused, unless the client has its own setting for TLS.
  */
 export const configOfClient = Effect.fnUntraced(function* (config: PgConnection.Config, tls: Certificates | undefined) {
+  const variable = yield* variables
   const url = reveal(config.url) ?? "postgres://"
   const given = parametersOf(url)
   const socket = config.path ?? config.stream
@@ -189,7 +205,7 @@ export const configOfClient = Effect.fnUntraced(function* (config: PgConnection.
   // The client's other options win over its URL, and so over what is added there.
   for (const [name, value] of Object.entries({ ...own, password: config.password }))
     if (value !== undefined) given.set(name, String(value))
-  const [name, mode = "prefer"] = sslMode()
+  const [name, mode = "prefer"] = sslMode(variable)
   const asksForTls = [
     !allowsClearText(mode) && name,
     variable("PGCHANNELBINDING") === "require" && "PGCHANNELBINDING",
@@ -207,6 +223,6 @@ export const configOfClient = Effect.fnUntraced(function* (config: PgConnection.
     ...config,
     ...(added.length > 0 && { url: Redacted.make(withParameters(url, added)) }),
     ...(tls && { ssl: tls }),
-    startupParameters: { ...addedSession(config.startupParameters), ...config.startupParameters }
+    startupParameters: { ...addedSession(variable, config.startupParameters), ...config.startupParameters }
   } satisfies PgConnection.Config
 })
