@@ -31,6 +31,8 @@ for (const [from, to, cause] of [
   ['"a"', `"${"a".repeat(100)}"`, "keyBytes"],
   ["Köln", "x".repeat(1_000_000), "valueBytes"],
   ['"n":7', '"n":9007199254740993', "would be stored as 9007199254740992"],
+  ['"n":7', '"n":9.007199254740993e15', "would be stored as 9007199254740992"],
+  ['"n":7', '"n":1e-999', "would be stored as 0"],
   ['"n":7', '"n":1e999', "would be stored as Infinity"],
   ["01-31", "02-30", "would be stored as 2025-03-02"],
   ["2025-01-31T00:00:00.000Z", "03.04.2025", "Write a date that exists"],

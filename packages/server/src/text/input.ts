@@ -1,4 +1,5 @@
 /** What a person has typed, before a Schema gives it a meaning: JSON in which any part may be a `Cell`. */
+import { mayBeRounded } from "@weft/domain/core/values/rounding"
 import type { Notation } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 
@@ -34,9 +35,6 @@ export class LongNumber {
     this.text = text
   }
 }
-
-/** Up to 15 digits with a small exponent survive `JSON.parse`. */
-const mayBeRounded = /[\d.]{16}|\d[eE][+-]?\d{3}/
 
 const keepDigits = (_: string, value: unknown, context?: { readonly source?: string }): unknown =>
   typeof value === "number" && mayBeRounded.test(context!.source!) ? new LongNumber(context!.source!) : value

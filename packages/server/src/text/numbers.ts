@@ -1,4 +1,5 @@
 /** Reads numbers as people write them: `1,234.5`, `1.234,5`, `1 234,5`, `1'234.5`, `−3` and `1.5E+03`. */
+import { isRounded, scientificOf } from "@weft/domain/core/values/rounding"
 import type { Reading } from "./input.ts"
 import type { Decimal } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
@@ -69,30 +70,6 @@ export const readDecimal = (text: string, isWhole: boolean, reading: Reading): s
   if (digits === undefined) return new Refusal("is not a number", { text })
   if (digits instanceof Refusal) return digits
   return `${sign === "" || sign === "+" ? "" : "-"}${mantissa === body ? digits : digits.slice(0, -4)}${exponent}`
-}
-
-/** A number as digits without zeros at either end, times a power of ten. */
-const scientificOf = (decimal: string): { readonly digits: string; readonly power: number } => {
-  const [mantissa, exponent = "0"] = decimal.replace(/^-/, "").split(/e/i)
-  const [whole, fraction = ""] = mantissa!.split(".")
-  const all = (whole + fraction).replace(/^0+/, "")
-  const digits = all.slice(0, all.search(/[1-9]0*$/) + 1)
-  return { digits, power: digits === "" ? 0 : Number(exponent) - fraction.length + all.length - digits.length }
-}
-
-const isSame = (one: string, other: string): boolean => {
-  const [a, b] = [scientificOf(one), scientificOf(other)]
-  return a.digits === b.digits && a.power === b.power
-}
-
-/** A fraction becomes the nearest number, as in any program. Digits before the point must not change. */
-const isRounded = (decimal: string, number: number, isWhole: boolean): boolean => {
-  const size = Math.abs(number)
-  if (size === Infinity) return true
-  if (size <= Number.MAX_SAFE_INTEGER)
-    return (size === 0 || (isWhole && Number.isInteger(size))) && !isSame(decimal, String(size))
-  const isMeasure = size >= 1e21 && /e/i.test(decimal)
-  return !isMeasure && !isSame(decimal, String(size)) && !isSame(decimal, String(BigInt(size)))
 }
 
 export const toNumber = (decimal: string, isWhole: boolean): number | Refusal => {

@@ -4,16 +4,13 @@
  *
  * The keys of an index come from the application's handle if that declares the index. Otherwise they come from the
  * `fields` in the stored definition. An index whose keys depend on code that the importing process lacks is *unchecked*.
- *
- * It keeps three numbers for each unique key, about 24 MB for a million.
  */
 import * as Result from "effect/Result"
 import type { Key, Part } from "../../core/keys/Key.ts"
-import { murmur3 } from "../../core/keys/murmur3.ts"
+import { SeenKeys } from "../../core/keys/SeenKeys.ts"
 import { fieldOf, type Shape } from "../../core/values/Shape.ts"
 import { Value } from "../../core/values/Value.ts"
 import { codecOf } from "../../data/collections/base/Collection.ts"
-import { longHashOf } from "../../data/collections/map/checks/dryBuild.ts"
 import { byFields } from "../../data/collections/map/indexes/fieldKeys.ts"
 import type { Keyed } from "../../data/collections/map/MapTypes.ts"
 import {
@@ -38,11 +35,10 @@ class UniqueKeys {
   /** The id of its generation, unless the importing process declares the index. */
   readonly storedId: number | undefined
   isUnchecked = false
+  /** The numbers of the first two lines that share a key. */
+  duplicate: readonly [number, number] | undefined
   private readonly keysOf: KeysOf | undefined
-  /** Two hashes of each key, with 82 bits together, and the number of its line. */
-  private readonly hashes: Array<number> = []
-  private readonly secondHashes: Array<number> = []
-  private readonly lines: Array<number> = []
+  private readonly seen = new SeenKeys()
 
   constructor(name: string, keysOf: KeysOf | undefined, storedId?: number) {
     this.name = name
@@ -54,24 +50,9 @@ class UniqueKeys {
     const keys = this.keysOf && Result.getOrUndefined(Result.try(() => this.keysOf!(line)))
     this.isUnchecked ||= keys === undefined
     for (const key of new Set(keys)) {
-      this.hashes.push(longHashOf(key))
-      this.secondHashes.push(murmur3(`.${key}`) >>> 2)
-      this.lines.push(number)
+      const earlier = this.seen.add(key, number)
+      if (earlier !== undefined) this.duplicate ??= [earlier, number]
     }
-  }
-
-  /** Returns the numbers of the first two lines that share a key. */
-  findDuplicate(): readonly [number, number] | undefined {
-    const sorted = Float64Array.from(this.hashes).sort()
-    const suspects = new Set(sorted.filter((hash, i) => hash === sorted[i - 1]))
-    const seen = new Map<string, number>()
-    for (const [i, hash] of this.hashes.entries()) {
-      if (!suspects.has(hash)) continue
-      const both = `${hash} ${this.secondHashes[i]}`
-      if (seen.has(both)) return [seen.get(both)!, this.lines[i]!]
-      seen.set(both, this.lines[i]!)
-    }
-    return undefined
   }
 }
 
@@ -170,7 +151,7 @@ export class IndexCheck {
   /** After the last line of the map: finds a line that shares a unique key with an earlier one. */
   findDuplicate(): { readonly line: number; readonly why: string } | undefined {
     for (const index of this.unique) {
-      const [first, line] = index.findDuplicate() ?? []
+      const [first, line] = index.duplicate ?? []
       if (line === undefined) continue
       const label = `unique index ${JSON.stringify(index.name)} of ${JSON.stringify(this.map)}`
       return { line, why: `has the same key as line ${first} in the ${label}${dropAdvice(this.map, index.storedId)}` }

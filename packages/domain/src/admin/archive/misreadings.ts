@@ -5,14 +5,14 @@
 import { isObjectOrArray } from "effect/Predicate"
 import type { AST } from "effect/SchemaAST"
 import { typeId } from "../../core/typeId.ts"
+import { isRounded, mayBeRounded } from "../../core/values/rounding.ts"
 import { hasNode } from "../../data/schema/codec/readBack.ts"
 import { typeIdOf } from "../../data/schema/keys/keyParts.ts"
 
 /** Throws `RoundedNumber` for a number that JavaScript can't hold, and `SyntaxError` as `JSON.parse` does. */
 export const parseExactly = (text: string): unknown => {
   const json: unknown = JSON.parse(text)
-  // Shorter numbers are safe.
-  if (!/\d{16}|\d[eE]\+?\d{3}/.test(text)) return json
+  if (!mayBeRounded.test(text)) return json
   // A reviver would be recursive, and a value of an earlier export may be deep.
   let isInString = false
   for (const [token] of text.matchAll(/\\.|"|-?\d[\d.eE+-]*/g)) {
@@ -24,9 +24,7 @@ export const parseExactly = (text: string): unknown => {
 
 const refuseRounded = (source: string): void => {
   const value = Number(source)
-  if (source === String(value)) return
-  const digits = /^(-?\d+)(\.0*)?$/.exec(source)?.[1]
-  if (Number.isFinite(value) && (digits === undefined || BigInt(digits) === BigInt(value))) return
+  if (source === String(value) || !isRounded(source, value, false)) return
   throw new RoundedNumber(`has the number ${source.slice(0, 40)}, which would be stored as ${value}`)
 }
 

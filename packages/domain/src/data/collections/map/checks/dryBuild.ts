@@ -25,7 +25,7 @@ export const maxListedViolations = 10
 /**
  * A hash of 52 bits. With that many, a million different keys almost never collide and cause a needless second pass.
  */
-export const longHashOf = (cell: Key): number => (murmur3(cell) >>> 0) * 2 ** 20 + (hashOf(cell) >>> 12)
+const longHashOf = (cell: Key): number => (murmur3(cell) >>> 0) * 2 ** 20 + (hashOf(cell) >>> 12)
 
 /** What the passes find for one index or total. */
 class Findings {

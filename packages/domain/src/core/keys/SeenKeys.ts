@@ -2,7 +2,7 @@
  * Finds the keys that a file has twice. It keeps no key, only two hashes with 84 bits together, and the line. That takes
  * about 32 bytes for each key, outside the heap.
  */
-import type { Key } from "../../core/keys/Key.ts"
+import type { Key } from "./Key.ts"
 
 const mix = (hash: number, factor: number): number => {
   const product = Math.imul(hash, factor)
