@@ -40,15 +40,7 @@ const dependencies: Readonly<Record<string, ReadonlyArray<string>>> = {
   "packages/raft": node,
   "packages/backends": [...node, "@weft/domain", "@weft/raft", "@effect/sql-pg", "@redis/client", "koffi"],
   "packages/tuplespace": ["node:", "@weft/domain"],
-  "packages/server": [
-    ...node,
-    "@weft/domain",
-    "@weft/raft",
-    "@weft/backends",
-    "@weft/tuplespace",
-    "@duckdb/node-api",
-    "papaparse"
-  ],
+  "packages/server": [...node, "@weft/domain", "@weft/raft", "@weft/backends", "@weft/tuplespace", "@duckdb/node-api"],
   "apps/demo": [...node, "@weft/"],
   "apps/billing": [...node, "@weft/"]
 }

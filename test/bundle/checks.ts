@@ -86,7 +86,6 @@ export const checkBundles = async (
       "@effect/platform-node",
       "@effect/sql-pg",
       "@redis/client",
-      "papaparse",
       "koffi"
     ])
     const expected = await startServers(more !== undefined, stops)

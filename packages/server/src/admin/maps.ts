@@ -196,7 +196,10 @@ export const editEntry = (stored: StoredMap, edit: Edit) =>
     const input = inputOf(edit, before)
     if (Secrets.hasMask(input))
       return yield* invalidInput("The value has a mask in place of a secret. Nothing was saved. Show the secrets first")
-    const json = TypedText.reader(entry.value!).toJson(input)
+    const reader = TypedText.reader(entry.value!)
+    const storedTimes = new Set<number>()
+    reader.observe(before, new TypedText.Notation({ storedTimes }))
+    const json = reader.toJson(input, new TypedText.Notation({ prefersPoint: true, storedTimes }))
     if (Result.isFailure(json)) return yield* mismatch(json.failure.message, json.failure)
     const exposed = edit.reveal === true ? undefined : exposedIn(entry.value!, before, json.success)
     if (exposed !== undefined) {

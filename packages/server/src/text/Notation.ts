@@ -1,11 +1,16 @@
-/** Knows how one column writes its numbers and dates: from options, or else from those cells that leave no doubt. */
+/** Knows how one column writes its values: from options, or else from those cells that leave no doubt. */
 
 export type Decimal = "point" | "comma"
-export type DateOrder = "dmy" | "mdy"
+export type DateOrder = "dmy" | "mdy" | "ymd"
+export type TimeUnit = "s" | "ms" | "us" | "ns"
 
 export interface Conventions {
   readonly decimal?: Decimal | undefined
   readonly dateOrder?: DateOrder | undefined
+  /** The first of the hundred years that a year of two digits may mean. */
+  readonly firstYear?: number | undefined
+  /** The unit of a time or a duration that is only a number. */
+  readonly timeUnit?: TimeUnit | undefined
   /** The zone of times that name none: `Europe/Berlin`, `UTC` or `+01:00`. */
   readonly timeZone?: string | undefined
 }
@@ -16,37 +21,32 @@ export interface Options extends Conventions {
    * separated by commas.
    */
   readonly prefersPoint?: boolean | undefined
+  /** Whether the column makes a field of a value without a Schema. Then JSON of several types makes it text. */
+  readonly hasOneType?: boolean | undefined
+  /** For an edit: gets the times of the observed value, which are known to be milliseconds. */
+  readonly storedTimes?: Set<number> | undefined
 }
 
-/** What the cells have shown so far. */
-class Evidence<A> {
-  private first: A | undefined
-  isMixed = false
-
-  add(seen: A): void {
-    this.first ??= seen
-    this.isMixed ||= seen !== this.first
-  }
-
-  get unanimous(): A | undefined {
-    return this.isMixed ? undefined : this.first
-  }
-}
+/**
+ * What the cells of a column can show.
+ *
+ * - `decimalIfWhole` is weaker than `decimal`: `1,234` is a whole number only if its comma separates thousands.
+ * - A date separator is shown by a date that shows an order. `31.01.2025` says nothing of `03/04/2025`.
+ * - `type` and `isJson` are those of cells without a Schema.
+ */
+type Topic = "decimal" | "decimalIfWhole" | "dateOrder" | DateSeparator | "currency" | "isMillis" | "type" | "isJson"
 
 export type DateSeparator = "-" | "/" | "."
 
-/** What an ambiguous text asks: a number with this mark, or a date with this separator. */
-type Question = Decimal | DateSeparator
+/** The cells of the column disagree. */
+export const mixed: unique symbol = Symbol()
 
 export class Notation {
   readonly given: Options
-  readonly decimals: Evidence<Decimal> = new Evidence()
-  /** Weaker than `decimals`: `1,234` is a whole number only if its comma separates thousands. */
-  readonly decimalsIfWhole: Evidence<Decimal> = new Evidence()
-  readonly dateOrders: Evidence<DateOrder> = new Evidence()
-  /** Those of the dates that have shown an order. `31.01.2025` says nothing of `03/04/2025`, which has another source. */
-  readonly dateSeparators: Set<DateSeparator> = new Set()
-  private readonly answers = new Map<Question, Set<unknown>>()
+  private readonly shown = new Map<Topic, unknown>()
+  /** The topics on which a reading depends. */
+  private readonly asked = new Set<Topic>()
+  private isOutdated = false
   /** Those of the fields of JSON, by their name at any depth. The Schema bounds their number. */
   private readonly fields = new Map<string, Notation>()
   private root: Notation = this
@@ -66,43 +66,27 @@ export class Notation {
     return field
   }
 
-  /** The decimal separator for a number like `1.234` or `1,234`, which has only `mark`. */
-  decimalFor(mark: Decimal): Decimal | undefined {
-    return this.answer(mark)
+  show(topic: Topic, seen: unknown): void {
+    const before = this.shown.get(topic)
+    if (before === seen || before === mixed) return
+    this.shown.set(topic, before === undefined ? seen : mixed)
+    this.isOutdated ||= this.asked.has(topic)
   }
 
-  /** The order for a date like `03/04/2025`. */
-  dateOrderFor(separator: DateSeparator): DateOrder | undefined {
-    return this.answer(separator)
+  /** Returns what all cells so far agree on, `mixed`, or `undefined` if none has shown it. */
+  ask(topic: Topic): unknown {
+    this.asked.add(topic)
+    return this.shown.get(topic)
   }
 
-  /** Whether a text was read in a way that later cells have outdated. Only the texts since `forgetAnswers` count. */
+  /** Whether a text was read in a way that later cells may have outdated. Only the texts since `forgetAnswers` count. */
   get hasMisread(): boolean {
-    return (
-      [...this.answers].some(([question, given]) => given.size > 1 || !given.has(this.infer(question))) ||
-      this.fields.values().some(({ hasMisread }) => hasMisread)
-    )
+    return this.isOutdated || this.fields.values().some(({ hasMisread }) => hasMisread)
   }
 
   forgetAnswers(): void {
-    this.answers.clear()
+    this.asked.clear()
+    this.isOutdated = false
     for (const field of this.fields.values()) field.forgetAnswers()
-  }
-
-  private answer<A>(question: Question): A {
-    const answer = this.infer(question)
-    this.answers.set(question, (this.answers.get(question) ?? new Set()).add(answer))
-    return answer as A
-  }
-
-  private infer(question: Question): Decimal | DateOrder | undefined {
-    if (question === "point" || question === "comma") return this.inferDecimal(question)
-    return this.dateSeparators.has(question) ? this.dateOrders.unanimous : undefined
-  }
-
-  private inferDecimal(mark: Decimal): Decimal | undefined {
-    if (this.decimals.isMixed) return undefined
-    const preferred = mark === "point" && this.given.prefersPoint === true ? mark : undefined
-    return this.decimals.unanimous ?? preferred ?? this.decimalsIfWhole.unanimous
   }
 }

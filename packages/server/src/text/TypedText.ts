@@ -34,7 +34,8 @@ import { converterOf, isOptional, takesNull, takesText } from "./converters.ts"
 import { type Period, readPeriod } from "./dates.ts"
 import { decoderOf } from "./decoder.ts"
 import { tooDeep } from "./input.ts"
-import { hasLayer, jsonNodeOf, literalsOf, membersOf, someOf, typeTagOf } from "./layers.ts"
+import { literalsOf, structsOf } from "./layers.ts"
+import { merged } from "./merge.ts"
 import { Notation } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 import { isInstant } from "./scalars.ts"
@@ -43,6 +44,7 @@ export { isTimeZone } from "./dates.ts"
 export { firstIssueOf } from "./decoder.ts"
 export type { Conventions } from "./Notation.ts"
 export { argument, Cell, formField, parseJson, Readings } from "./input.ts"
+export { EmptyCells } from "./merge.ts"
 export { Notation, Refusal }
 
 export interface Field {
@@ -61,19 +63,14 @@ export interface Reader<A> {
   readonly fields: ReadonlyArray<Field>
   /** The fields that a value has or may have. It includes the keys of a record, and follows the value's own struct. */
   fieldsIn(json: unknown): ReadonlyArray<Field>
+  /** Returns an input that changes only the parts of the stored JSON which `input` has. */
+  merge(input: unknown, stored: unknown): unknown
   /** Lets the notations learn from an input. `notation` is for the parts that have none of their own. */
   observe(input: unknown, notation?: Notation): void
   /** Returns the value, which has passed the checks of the Schema. */
   read(input: unknown, notation?: Notation): Result.Result<A, Refusal>
   /** Returns the JSON for `JsonCodec.of(schema)`, which has yet to check it. For a Schema that waits or has services. */
   toJson(input: unknown, notation?: Notation): Result.Result<Schema.Json, Refusal>
-}
-
-const structsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.Objects> => {
-  // A person writes a duration as one text, although its JSON has fields.
-  if (hasLayer(ast, "Duration")) return []
-  const json = jsonNodeOf(typeTagOf(ast)?.value ?? someOf(ast) ?? ast)
-  return json._tag === "Union" ? membersOf(json).flatMap(structsOf) : json._tag === "Objects" ? [json] : []
 }
 
 const fieldOf = (name: string, isRequired: boolean, types: ReadonlyArray<SchemaAST.AST>): Field => ({
@@ -127,6 +124,7 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>, learns = false): Rea
   return {
     fields: fieldsOf([codec.ast]),
     fieldsIn: (json) => fieldsIn(codec.ast, json),
+    merge: (input, stored) => merged(codec.ast, input, stored),
     observe: (input, notation = new Notation()) => void convert(input, notation, true),
     read,
     toJson

@@ -6,12 +6,24 @@ import { constTrue, memoize } from "effect/Function"
 import * as Schema from "effect/Schema"
 import * as SchemaAST from "effect/SchemaAST"
 import { acceptorOf } from "./decoder.ts"
-import { Cell, type Convert, isObject, LongNumber, parseJson, type Reading, readingOf, Readings } from "./input.ts"
+import {
+  Cell,
+  type Convert,
+  isObject,
+  Kept,
+  LongNumber,
+  parseJson,
+  type Reading,
+  readingOf,
+  Readings,
+  unwrapped
+} from "./input.ts"
 import { hasLayer, jsonNodeOf, layersOf, literalsOf, membersOf, someOf, typeTagKey, typeTagOf } from "./layers.ts"
 import { Notation } from "./Notation.ts"
 import { toNumber } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
 import { duration, isText, mismatch, scalarOf } from "./scalars.ts"
+import { readUntyped } from "./untypedCells.ts"
 
 type AST = SchemaAST.AST
 
@@ -22,9 +34,12 @@ export const converterOf = memoize((ast: AST): Convert => {
 })
 
 const compile = (ast: AST): Convert => {
-  const [one, accepts] = [scalarOf(ast) ?? compositeOf(ast), acceptorOf(ast)]
-  const convert: Convert = (input, reading) =>
-    input instanceof Readings ? firstReading(input, (each) => one(each, reading), accepts) : one(input, reading)
+  const [scalar, accepts] = [scalarOf(ast), acceptorOf(ast)]
+  const one: Convert = scalar === undefined ? compositeOf(ast) : (input, reading) => scalar(unwrapped(input), reading)
+  const convert: Convert = (input, reading) => {
+    if (input instanceof Kept) return input.json
+    return input instanceof Readings ? firstReading(input, (each) => one(each, reading), accepts) : one(input, reading)
+  }
   if (!hasLayer(ast, "Redacted")) return convert
   return (input, reading) => {
     const json = convert(input, reading)
@@ -63,7 +78,7 @@ const isEmpty = (input: unknown): boolean => input instanceof Cell && input.text
 const isEmptyFor = (ast: AST, input: unknown): boolean =>
   isEmpty(input) && ((input as Cell).text === "" || !takesText(ast))
 const isJsonText = (input: unknown): input is Cell => input instanceof Cell && /^\s*[{[]/.test(input.text)
-const isTypeTag = (input: unknown): input is Readonly<Record<string, unknown>> =>
+export const isTypeTag = (input: unknown): input is Readonly<Record<string, unknown>> =>
   isObject(input) && typeof input[typeTagKey] === "string" && "value" in input && Object.keys(input).length === 2
 
 export const takesText = memoize((ast: AST): boolean => {
@@ -114,15 +129,12 @@ const convertElements = (input: ReadonlyArray<unknown>, convert: (element: unkno
   return refused === -1 ? json : (json[refused] as Refusal).under(refused)
 }
 
-/** For `Schema.Json` and `Schema.Unknown`. A cell is a number or a boolean only if JSON would spell it just so. */
+/** For `Schema.Json` and `Schema.Unknown`. */
 const untyped: Convert = (input, reading) => {
   if (input instanceof Readings) return firstReading(input, (each) => untyped(each, reading), constTrue)
   if (input instanceof LongNumber) return toNumber(input.text, false)
-  if (input instanceof Cell) {
-    const parsed = /^\s*[{[]|^(?:true|false|null)$/.test(input.text) ? parseJson(input.text) : undefined
-    if (parsed !== undefined) return parsed instanceof Refusal ? input.text : untyped(parsed, reading)
-    return JSON.stringify(Number(input.text)) === input.text ? Number(input.text) : input.text
-  }
+  if (input instanceof Kept) return input.json
+  if (input instanceof Cell) return untyped(readUntyped(input, reading), reading)
   if (Array.isArray(input)) return convertElements(input, (element) => untyped(element, reading))
   if (!isObject(input)) return input
   const name = isTypeTag(input) ? input[typeTagKey] : undefined
@@ -130,7 +142,11 @@ const untyped: Convert = (input, reading) => {
 }
 
 const untypedFields: Convert = (input, reading) =>
-  isObject(input) ? convertFields(input, (_, field) => untyped(field, reading)) : untyped(input, reading)
+  isObject(input)
+    ? convertFields(input, (_, field) =>
+        field instanceof Cell && field.text === "" ? absent : untyped(field, reading)
+      )
+    : untyped(input, reading)
 
 /** A member of a union that needs a type tag. A person may leave the tag out. */
 const tagged =
@@ -249,7 +265,8 @@ const memberOf = (ast: AST): Member => {
   const fits = (input: unknown, reading: Reading) =>
     !isObject(input) ||
     literals.every(({ name, type }) => {
-      const field = input[name as string]
+      const given = input[name as string]
+      const field = given instanceof Kept ? given.json : given
       return field === undefined || isEmpty(field) || !(converterOf(type)(field, reading) instanceof Refusal)
     })
   return {
@@ -265,7 +282,9 @@ const memberOf = (ast: AST): Member => {
 
 /** The refusal of the member that was most likely meant. */
 const likeliestOf = (refusals: ReadonlyArray<Refusal>): Refusal => {
-  const specific = refusals.find(({ isMismatch }) => !isMismatch) ?? refusals.find(({ path }) => path.length > 0)
+  const specific =
+    refusals.find(({ isMismatch, option }) => !isMismatch || option !== undefined) ??
+    refusals.find(({ path }) => path.length > 0)
   const expected = new Set(refusals.map(({ reason }) => reason.replace(/^Expected /, "")))
   return specific ?? mismatch([...expected].join(" or "))
 }
@@ -279,8 +298,9 @@ const firstOf = (members: ReadonlyArray<Member>, input: unknown, reading: Readin
   for (const member of candidates) {
     const json = member.convert(input, reading)
     if (json instanceof Refusal) {
-      // An ambiguous text must not become a value of the next type that happens to accept it.
-      if (json.option !== undefined && json.path.length === 0) return json
+      // An ambiguous text must not become a value of the next type that happens to accept it. But a number is
+      // rather a number than a time.
+      if (json.option !== undefined && json.option !== "timeUnit" && json.path.length === 0) return json
       refusals.push(json)
     } else if (member === candidates.at(-1) && unaccepted === absent) return json
     else if (member.accepts(json)) return json

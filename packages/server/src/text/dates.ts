@@ -25,11 +25,12 @@ const dayMillis = 86_400_000
 /** `DateTime` looks at the days around a time, and a `Date` holds only two days more than this. */
 const maxZonedMillis = 8.64e15 - 2 * dayMillis
 
-const yearFirst = /^(\d{4}|[+-]\d{6})([-/.])(\d\d?)\2(\d\d?)(?!\d)/
-const yearLast = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4})(?!\d)/
+const yearFirst = /^(\d{4}|[+-]\d{6})([-/.]) ?(\d\d?)\2 ?(\d\d?)(?!\d)\.?/
+const yearLast = /^(\d\d?)([-/.]) ?(\d\d?)\2 ?(\d{4}|\d\d)(?!\d)\.?/
 const weekday = /^(?:mon|tues?|wed(?:nes)?|thu(?:rs)?|fri|sat(?:ur)?|sun)(?:day)?,? /i
-const dayThenName = /^(?<day>\d\d?)(?:st|nd|rd|th|\.)?[ -](?<month>[a-z]{3,9})\.?,?[ -](?<year>\d{4})(?!\d)/i
-const nameThenDay = /^(?<month>[a-z]{3,9})\.? (?<day>\d\d?)(?:st|nd|rd|th)?,? (?<year>\d{4})(?!\d)/i
+const dayThenName =
+  /^(?<day>\d\d?)(?:st|nd|rd|th|\.)?[ /-]?(?<month>[a-z]{3,9})\.?,?[ /-]?(?<year>\d{4}|\d\d)(?![\d:])/i
+const nameThenDay = /^(?<month>[a-z]{3,9})\.? (?<day>\d\d?)(?:st|nd|rd|th)?,? (?<year>\d{4}|\d\d)(?![\d:])/i
 const timeOfDay =
   /^(?:(?:T|,? +)(\d\d?):(\d\d)(?::(\d\d)(?:[.,](\d+))?)?(?:\s?([ap])m)? ?(Z|UTC|GMT|(?:UTC|GMT)?[+-]\d\d(?::?\d\d)?)?)?(?:\[([\w/+:-]+)\])?$/i
 /** JavaScript prints the name of the zone after the offset. */
@@ -41,16 +42,31 @@ const months = "january february march april may june july august september octo
 const notADate = (text: string): Refusal =>
   new Refusal("is not a date. Write it like 2025-01-31 or 2025-01-31T14:30Z", { text })
 
-const inOrder = (text: string, parts: RegExpExecArray, { isObserving, notation }: Reading): Day | Refusal => {
-  const [first, second, year] = [Number(parts[1]), Number(parts[3]), Number(parts[4])]
+/** Only the user knows whether 30 is the year of a birth or of a due date. */
+const yearOf = (text: string, digits: string, { notation }: Reading): number | Refusal => {
+  const { firstYear } = notation.given
+  if (digits.length > 2) return Number(digits)
+  if (firstYear !== undefined) return firstYear + ((Number(digits) + 100 - (firstYear % 100)) % 100)
+  return new Refusal("has a year of two digits. Write it like 2025-01-31", { text, option: "firstYear" })
+}
+
+const inOrder = (text: string, parts: RegExpExecArray, reading: Reading): Day | Refusal => {
+  const { isObserving, notation } = reading
+  const [first, second, isShort] = [Number(parts[1]), Number(parts[3]), parts[4]!.length === 2]
+  const given = isShort || notation.given.dateOrder !== "ymd" ? notation.given.dateOrder : undefined
+  const year = yearOf(text, parts[given === "ymd" ? 1 : 4]!, reading)
+  if (year instanceof Refusal) return year
+  if (given === "ymd") return [year, second, Number(parts[4])]
+  if (isShort && given === undefined)
+    return new Refusal("is ambiguous: the year may be first or last", { text, option: "dateOrder" })
   const separator = parts[2] as DateSeparator
   const shown = first > 12 === second > 12 ? undefined : first > 12 ? "dmy" : "mdy"
   if (isObserving && shown !== undefined) {
-    notation.dateOrders.add(shown)
-    notation.dateSeparators.add(separator)
+    notation.show("dateOrder", shown)
+    notation.show(separator, true)
   }
-  const order = notation.given.dateOrder ?? shown ?? (first === second ? "dmy" : notation.dateOrderFor(separator))
-  if (order === undefined && first <= 12)
+  const order = given ?? shown ?? (first === second ? "dmy" : notation.ask(separator) && notation.ask("dateOrder"))
+  if (typeof order !== "string" && first <= 12)
     return new Refusal("is ambiguous: the day or the month may be first. Write it like 2025-01-31", {
       text,
       option: "dateOrder"
@@ -69,7 +85,8 @@ const dayOf = (text: string, reading: Reading): readonly [Day | Refusal, string]
   if (named === null) return [notADate(text), ""]
   const { day, month, year } = named.groups!
   const index = months.findIndex((name) => name.startsWith(month!.toLowerCase()))
-  return [index === -1 ? notADate(text) : [Number(year), index + 1, Number(day)], words.slice(named[0].length)]
+  const full = index === -1 ? notADate(text) : yearOf(text, year!, reading)
+  return [full instanceof Refusal ? full : [full, index + 1, Number(day)], words.slice(named[0].length)]
 }
 
 const midnightOf = ([year, month, day]: Day): number | undefined => {
@@ -93,8 +110,14 @@ const offsetOf = (text: string): string => {
   return hours === undefined ? "Z" : `${hours}:${minutes}`
 }
 
+/** SQL writes the years before 1 as `0044-03-15 (BC)`, and those after 9999 without a sign. */
+const withSignedYear = (text: string): string =>
+  text.replace(/^(\d{5,6}|\d{4}(?=-\d\d-\d\d \(BC))(-\d\d-\d\d)( \(BC\))?/, (_, year, rest, isBefore) =>
+    isBefore ? `-${String(year - 1).padStart(6, "0")}${rest}` : `+${year.padStart(6, "0")}${rest}`
+  )
+
 const parse = (text: string, reading: Reading): Written | Refusal => {
-  const [day, rest] = dayOf(text, reading)
+  const [day, rest] = dayOf(withSignedYear(text.replaceAll(/\s+/g, " ")), reading)
   if (day instanceof Refusal) return day
   const time = timeOfDay.exec(rest.replace(zoneName, ""))
   if (time === null) return notADate(text)

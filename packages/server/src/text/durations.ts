@@ -30,8 +30,12 @@ const withUnits = (text: string): string => {
 /** Returns nanoseconds. */
 export const readDuration = (text: string, reading: Reading): bigint | Refusal => {
   const isNegative = text.startsWith("-")
-  const spelled = withUnits(isNegative ? text.slice(1) : text)
-  const invalid = new Refusal("is not a duration. Write it like 90 seconds or 1h 30m", { text })
+  const amounts = isNegative ? text.slice(1) : text
+  const { timeUnit } = reading.notation.given
+  const isBare = /^\d[\d.,]*$/.test(amounts)
+  const spelled = isBare ? `${amounts}${timeUnit ?? ""}` : withUnits(amounts)
+  const option = isBare ? "timeUnit" : undefined
+  const invalid = new Refusal("is not a duration. Write it like 90 seconds or 1h 30m", { text, option })
   let [sum, length] = [0n, 0]
   for (const [whole, amount, name] of spelled.matchAll(part)) {
     const unit = units.find(([names]) => names.test(name!))?.[1]

@@ -1,6 +1,6 @@
 /** What a person has typed, before a Schema gives it a meaning: JSON in which any part may be a `Cell`. */
 import { mayBeRounded } from "@weft/domain/core/values/rounding"
-import type { Notation } from "./Notation.ts"
+import { Notation } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 
 /** Text without quotes or a type: a cell of a table, or a field of a form. */
@@ -27,7 +27,16 @@ export class Readings {
   }
 }
 
-/** A number of a JSON text that may have more digits than JavaScript keeps. */
+/** A part of a stored value that the input leaves as it is. Its JSON needs no conversion. */
+export class Kept {
+  readonly json: unknown
+
+  constructor(json: unknown) {
+    this.json = json
+  }
+}
+
+/** A number of a JSON text whose digits may say more than JavaScript keeps. */
 export class LongNumber {
   readonly text: string
 
@@ -36,8 +45,13 @@ export class LongNumber {
   }
 }
 
-const keepDigits = (_: string, value: unknown, context?: { readonly source?: string }): unknown =>
-  typeof value === "number" && mayBeRounded.test(context!.source!) ? new LongNumber(context!.source!) : value
+/** To JSON, `1.000` is 1. A person may mean a thousand. */
+export const mayBeThousands: RegExp = /^-?[1-9]\d{0,2}\.\d\d0$/
+
+const keepDigits = (_: string, value: unknown, { source = "" }: { readonly source?: string } = {}): unknown =>
+  typeof value === "number" && (mayBeRounded.test(source) || mayBeThousands.test(source))
+    ? new LongNumber(source)
+    : value
 
 export const tooDeep: Refusal = new Refusal("The value is nested too deeply")
 
@@ -61,7 +75,7 @@ export const parseJson = (text: string): unknown => {
   if (text.length > maxDepth && isTooDeep(text)) return tooDeep
   try {
     // A reviver makes parsing several times slower.
-    return mayBeRounded.test(text) ? JSON.parse(text, keepDigits) : JSON.parse(text)
+    return mayBeRounded.test(text) || /\.000\b/.test(text) ? JSON.parse(text, keepDigits) : JSON.parse(text)
   } catch (error) {
     // The error's own message may quote the text, and a secret in it.
     const position = /at position (\d+)/.exec(String(error))?.[1]
@@ -77,6 +91,7 @@ export const argument = (text: string): unknown => {
   if (!(json instanceof Refusal) && text.includes('"$weft"')) return json
   // A hash such as 12e3456 only looks like a number.
   if (json instanceof LongNumber && !Number.isFinite(Number(text))) return new Readings([text, new Cell(text)], 1)
+  if (mayBeThousands.test(text.trim())) return new Cell(text)
   return new Readings([json, text, new Cell(text)], /^\s*["{[]/.test(text) ? 0 : 2)
 }
 
@@ -88,6 +103,20 @@ export const formField = (text: string, wasString: boolean): unknown => {
 
 export const isObject = (input: unknown): input is Readonly<Record<string, unknown>> =>
   typeof input === "object" && input !== null && Object.getPrototypeOf(input) === Object.prototype
+
+const wrappers = new Set(["$oid", "$date", "$numberInt", "$numberLong", "$numberDouble", "$numberDecimal"])
+
+/** MongoDB's Extended JSON wraps a value in the name of its type, as in `{"$date":{"$numberLong":"0"}}`. */
+export const unwrapped = (input: unknown): unknown => {
+  const [name, other] = isObject(input) ? Object.keys(input) : []
+  if (name === undefined || other !== undefined || !wrappers.has(name)) return input
+  const inner = Object(input)[name]
+  if (name === "$oid" || (name === "$date" && typeof inner === "string")) return inner
+  if (name === "$date") return new Date(Number(inner?.["$numberLong"] ?? inner)).toJSON() ?? input
+  return typeof inner === "string" ? new Cell(inner, extendedJson) : input
+}
+
+const extendedJson = new Notation({ decimal: "point" })
 
 /** What a converter needs beside its input. */
 export interface Reading {

@@ -1,5 +1,6 @@
 /** Looks through the encodings of a node of a `JsonCodec`, to find what its JSON is and what that stands for. */
 import { memoize } from "effect/Function"
+import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 
 type AST = SchemaAST.AST
@@ -58,13 +59,16 @@ export const typeTagOf = (ast: AST): { readonly name: unknown; readonly value: A
   return tag?._tag === "Literal" && value !== undefined ? { name: tag.literal, value } : undefined
 }
 
+const jsonCodecOf = memoize((ast: AST): AST => Schema.toCodecJson(Schema.make<Schema.Top>(ast)).ast)
+
 /** If the JSON is that of an `Option`, returns the node of its value. */
 export const someOf = (ast: AST): AST | undefined => {
   const [option, json] = layersOf(ast).slice(-2)
   if (json?.ast._tag !== "Union" || idOf(option!.ast) !== "Option") return undefined
   const [some, none] = json.ast.types.map((member) => [fieldOf(member, "_tag"), fieldOf(member, "value")])
   const isTagged = some?.[0]?._tag === "Literal" && some[0].literal === "Some" && none !== undefined
-  return isTagged ? some[1] : undefined
+  // The JSON's own node has lost the transformations of the value, such as that from milliseconds to a date.
+  return isTagged ? jsonCodecOf((option!.ast as SchemaAST.Declaration).typeParameters[0]!) : undefined
 }
 
 /** All values of a node whose JSON is a literal, or one of several. */
@@ -74,4 +78,12 @@ export const literalsOf = (ast: AST): ReadonlyArray<unknown> | undefined => {
   if (json._tag === "Enum") return json.enums.map(([, value]) => value)
   const members = json._tag === "Union" ? membersOf(json).map(literalsOf) : [undefined]
   return members.includes(undefined) ? undefined : members.flat()
+}
+
+/** The structs and records that a value may be. */
+export const structsOf = (ast: SchemaAST.AST): ReadonlyArray<SchemaAST.Objects> => {
+  // A person writes a duration as one text, although its JSON has fields.
+  if (hasLayer(ast, "Duration")) return []
+  const json = jsonNodeOf(typeTagOf(ast)?.value ?? someOf(ast) ?? ast)
+  return json._tag === "Union" ? membersOf(json).flatMap(structsOf) : json._tag === "Objects" ? [json] : []
 }

@@ -1,7 +1,7 @@
 /** Reads numbers as people write them: `1,234.5`, `1.234,5`, `1 234,5`, `1'234.5`, `−3` and `1.5E+03`. */
 import { isRounded, scientificOf } from "@weft/domain/core/values/rounding"
 import type { Reading } from "./input.ts"
-import type { Decimal } from "./Notation.ts"
+import { type Decimal, mixed } from "./Notation.ts"
 import { Refusal } from "./Refusal.ts"
 
 const plainInteger = /^-?\d+$/
@@ -27,13 +27,14 @@ const digitsBy = (decimal: Decimal, body: string): string | undefined => {
 
 /** Chooses the decimal separator of a number like `1.234`, which is valid with either. */
 const settle = (text: string, body: string, isWhole: boolean, { isObserving, notation }: Reading) => {
-  const mark = body.includes(".") ? "point" : "comma"
-  if (isObserving && isWhole && !body.endsWith("000"))
-    notation.decimalsIfWhole.add(mark === "point" ? "comma" : "point")
-  return (
-    notation.decimalFor(mark) ??
-    new Refusal("is ambiguous: its separator may mark thousands or a fraction", { text, option: "decimal" })
-  )
+  const hasPoint = body.includes(".")
+  if (isObserving && isWhole && !body.endsWith("000")) notation.show("decimalIfWhole", hasPoint ? "comma" : "point")
+  // JSON ends no fraction with a zero, and most thousands end with one.
+  const isAsInJson = hasPoint && notation.given.prefersPoint === true && !isWhole && !body.endsWith("0")
+  const decimal = notation.ask("decimal") ?? (isAsInJson ? "point" : notation.ask("decimalIfWhole"))
+  if (decimal === "point" || decimal === "comma") return decimal
+  const reason = "is ambiguous: its separator may mark thousands or a fraction. Write it like 1500 or 1.5"
+  return new Refusal(reason, { text, option: "decimal" })
 }
 
 const digitsOf = (text: string, body: string, isWhole: boolean, reading: Reading): string | undefined | Refusal => {
@@ -46,7 +47,7 @@ const digitsOf = (text: string, body: string, isWhole: boolean, reading: Reading
     return decimal instanceof Refusal ? decimal : by[decimal]
   }
   const decimal = by.point === undefined ? "comma" : "point"
-  if (reading.isObserving) reading.notation.decimals.add(decimal)
+  if (reading.isObserving) reading.notation.show("decimal", decimal)
   return by[decimal]
 }
 
@@ -59,17 +60,45 @@ const lostDigits = (text: string): Refusal => new Refusal("may have lost digits.
 export const readDecimal = (text: string, isWhole: boolean, reading: Reading): string | Refusal => {
   if (plainInteger.test(text)) return text
   if (plainFraction.test(text) && reading.notation.given.decimal !== "comma") {
-    if (reading.isObserving) reading.notation.decimals.add("point")
+    if (reading.isObserving) reading.notation.show("decimal", "point")
     return text
   }
   if (isWhole && shortened.test(text)) return lostDigits(text)
   const [, sign, body, exponent = ""] = signed.exec(text) ?? []
+  if (body === undefined) return readAmount(text, isWhole, reading)
   // Nobody separates thousands before an exponent.
-  const mantissa = exponent !== "" && /^\d+[.,]\d+$/.test(body!) ? `${body}0000` : body
-  const digits = mantissa === undefined ? undefined : digitsOf(text, mantissa, isWhole, reading)
+  const mantissa = exponent !== "" && /^\d+[.,]\d+$/.test(body) ? `${body}0000` : body
+  const digits = digitsOf(text, mantissa, isWhole, reading)
   if (digits === undefined) return new Refusal("is not a number", { text })
   if (digits instanceof Refusal) return digits
   return `${sign === "" || sign === "+" ? "" : "-"}${mantissa === body ? digits : digits.slice(0, -4)}${exponent}`
+}
+
+const currencySign = /[A-Z]{0,2}\p{Sc}|\b[A-Z]{3}(?![A-Z])|(?<=\d)[A-Z]{3}$|kr\.?|Fr\.|zł|Kč|Ft|lei|円|元/u
+
+let currencyCodes: ReadonlySet<string> | undefined
+
+/** Reads a number with the currency that its whole column has, as in `-$5.00`, `($5.00)` or `5,00 €`. */
+const readAmount = (text: string, isWhole: boolean, reading: Reading): string | Refusal => {
+  const currency = currencySign.exec(text)?.[0] ?? ""
+  const isCode = /^[A-Z]{3}$/.test(currency)
+  const amount = text
+    .replace(currency, "")
+    .trim()
+    .replace(/^\((.*)\)$/, "-$1")
+    .trim()
+    .replace(/^([+\-−])\s+/, "$1")
+  const isKnown = isCode
+    ? (currencyCodes ??= new Set(Intl.supportedValuesOf("currency"))).has(currency)
+    : currency !== ""
+  if (!isKnown || !signed.test(amount) || text.split(currency).filter((part) => /\d/.test(part)).length !== 1)
+    return new Refusal("is not a number", { text })
+  if (reading.isObserving) reading.notation.show("currency", currency)
+  const shared = reading.notation.ask("currency")
+  if (shared === currency) return readDecimal(amount, isWhole, reading)
+  const reason =
+    shared === mixed ? "has another currency than other cells of its column" : "has a currency. Leave that out"
+  return new Refusal(reason, { text })
 }
 
 export const toNumber = (decimal: string, isWhole: boolean): number | Refusal => {

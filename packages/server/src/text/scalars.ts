@@ -4,7 +4,8 @@ import type * as SchemaAST from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
 import { readInstant, readZoned } from "./dates.ts"
 import { readDuration } from "./durations.ts"
-import { Cell, type Convert, isObject, LongNumber, type Reading, readingOf } from "./input.ts"
+import { epochPattern, readEpoch } from "./epochs.ts"
+import { Cell, type Convert, isObject, LongNumber, mayBeThousands, type Reading, readingOf } from "./input.ts"
 import { idOf, jsonNodeOf, type Layer, layersOf, literalsOf, membersOf, representationOf } from "./layers.ts"
 import { readDecimal, toBigDecimal, toInteger, toNumber } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
@@ -36,12 +37,17 @@ const spelled = (expected: string, read: Read, orElse: Convert = () => mismatch(
 const digitsOf = (input: unknown): string | undefined =>
   input instanceof LongNumber ? input.text : typeof input === "number" ? String(input) : undefined
 
+/** A number of JSON has a decimal point, but nobody writes a whole number as `1.000`. */
+const decimalOf = (digits: string, isWhole: boolean, reading: Reading): string | Refusal =>
+  isWhole && mayBeThousands.test(digits) && digits.endsWith("000") ? readDecimal(digits, true, reading) : digits
+
 /** For a number that JSON writes as a string, to keep its digits. */
 const exact = (expected: string, isWhole: boolean, finish: (decimal: string) => unknown): Convert =>
   spelled(
     expected,
     (text, reading) => then(readDecimal(text, isWhole, reading), finish),
-    (input) => then(digitsOf(input) ?? mismatch(expected), finish)
+    (input, reading) =>
+      then(digitsOf(input) ?? mismatch(expected), (it) => then(decimalOf(it, isWhole, reading), finish))
   )
 
 const specialNumbers = new Set<unknown>(["NaN", "Infinity", "-Infinity", "-0"])
@@ -56,8 +62,9 @@ const number = (isWhole: boolean): Convert =>
       // A spreadsheet shows a small negative number as -0.00.
       return toNumber(decimal, isWhole) || 0
     },
-    (input) => {
-      if (input instanceof LongNumber) return toNumber(input.text, isWhole)
+    (input, reading) => {
+      if (input instanceof LongNumber)
+        return then(decimalOf(input.text, isWhole, reading), (it) => toNumber(it, isWhole))
       return typeof input === "number" || specialNumbers.has(input) ? input : mismatch("a number")
     }
   )
@@ -76,20 +83,34 @@ const isoInUtc = /^\d{4}-\d\d-\d\d(?:T\d\d:\d\d:\d\d(?:\.\d{3})?Z)?$/
 const surelyValid =
   /^\d{4}-(?:0[1-9]|1[0-2])-(?:0[1-9]|1\d|2[0-8])(?:T(?:[01]\d|2[0-3]):[0-5]\d:[0-5]\d(?:\.\d{3})?Z)?$/
 
-const instant = spelled("a date", (text, reading) =>
+/** Returns the digits of a time that is written as a number. */
+const epochOf = (input: unknown): string | undefined => {
+  const text = input instanceof Cell ? input.text.trim() : typeof input === "string" ? input : digitsOf(input)
+  return text !== undefined && epochPattern.test(text) ? text : undefined
+}
+
+const spelledInstant = spelled("a date", (text, reading) =>
   surelyValid.test(text)
     ? text
     : then(readInstant(text, reading), (at) => (isoInUtc.test(text) ? text : new Date(at).toISOString()))
 )
-const instantAsNumber = spelled("a date", readInstant, wholeNumber)
 
-/** As milliseconds, `20250131` would be a time on the first day of 1970. */
-const dayInDigits = /^(?:19|20)\d\d(?:0[1-9]|1[0-2])(?:0[1-9]|[12]\d|3[01])$/
+const instant: Convert = (input, reading) => {
+  const own = input instanceof Cell ? readingOf(input, reading) : reading
+  const digits = epochOf(input)
+  if (digits === undefined) return spelledInstant(input, reading)
+  if (own.notation.given.timeUnit !== undefined) return then(readEpoch(digits, own), (at) => new Date(at).toISOString())
+  const reason = "is not a date. Write it like 2025-01-31 or 2025-01-31T14:30Z"
+  return new Refusal(reason, { text: digits, option: "timeUnit", isMismatch: digitsOf(input) !== undefined })
+}
+
+const instantAsNumber = spelled("a date", readInstant, wholeNumber)
 
 /** For a time that the Schema itself writes as milliseconds. */
 const millis: Convert = (input, reading) => {
-  const text = input instanceof Cell ? input.text.trim() : ""
-  return (/^-?\d+$/.test(text) && !dayInDigits.test(text) ? wholeNumber : instantAsNumber)(input, reading)
+  const digits = epochOf(input)
+  if (digits === undefined) return instantAsNumber(input, reading)
+  return readEpoch(digits, input instanceof Cell ? readingOf(input, reading) : reading)
 }
 
 const infinite = new Map([

@@ -22,7 +22,7 @@ const Person = Schema.Struct({
 const people = DMap.indexed("people", { key: Schema.Int, value: Person, indexes: { born: { fields: ["born"] } } })
 const ada = {
   born: new Date("1985-03-04"),
-  seen: DateTime.makeUnsafe(0),
+  seen: DateTime.makeUnsafe(5000),
   balance: BigDecimal.fromStringUnsafe("1.234"),
   visits: 1,
   nickname: "A",
@@ -47,6 +47,9 @@ it.each([true, false])("the editor saves what was typed, or refuses; with the ap
         ["born", "03.04.1985", "ambiguous"],
         ["born", "3", "not a date"],
         ["seen", "1985-03-04 10:00", "no time zone"],
+        ["seen", "2026", "ambiguous"],
+        ["visits", "1.000", "ambiguous"],
+        ["balance", "1.000", "ambiguous"],
         ["visits", "9007199254740993", "would be rounded"],
         ["token", '{"$weft":"redacted"}', "has a mask"]
       ] as const)

@@ -69,7 +69,7 @@ it.each(
     "another letter case in the header": clean.replace(header, "ID,Name ,ZIP,Balance,Is Active,Joined,NOTE"),
     "a title": `Members, "all" of them,,,,,\n\n${clean}`,
     "a German spreadsheet": `\uFEFF${german.join("\r\n")}\r\n`,
-    "CRLF, also within a cell": clean.replaceAll("\n", "\r\n"),
+    "line ends within the header": clean.replace("id,", '"id\r\n",').replace("isActive", ' "Is\nActive" '),
     "CRLF in some rows": `${header}\n${rows.join("\r\n")}\r\n`,
     "a space after the last quote": `${clean.trim()} `,
     "sep=;": `sep=;\n${german.join("\n")}`,
@@ -157,10 +157,14 @@ describe("problems", () => {
       /^Line 2, .*\nLine 3, column a: A quote is never closed/
     )
     expect(await refused(texts, 'key,a\n1,"open\n2,"x"\n')).toMatch(/^Line 2, column a: .*quote is not closed/)
-    expect(await refused(texts, 'key,a,b\n1, ",x"')).toMatch(/^Line 2, column a: Remove the space before its quote/)
-    expect(await refused(texts, "key,a,b\n1,x\r2,y")).toMatch(/^Line 2, column a: A cell has a carriage return/)
+    expect(await refused(texts, 'key,a\n1,"x" "y"')).toMatch(
+      /^Line 2, column a: A cell goes on after its closing quote/
+    )
+    expect(await refused(texts, "key,a,b\n1,x\r2,y")).toMatch(/^Line 2: The row has 2 cells/)
     expect(await refused(texts, `key,a\n1,x${",".repeat(30_000)}y`)).toMatch(/^Line 2: The row has 20000 cells or more/)
-    expect(await refused(texts, `key,a\n1,"${'""'.repeat(2e6)}"`)).toMatch(/^Line 2: .* more than 2000000 quotes/)
+    expect(await refused(texts, `key,a\n1,"${'""'.repeat(2e6)}"`)).toMatch(
+      /^Line 2, column a: .* more than 2000000 quotes/
+    )
     expect(await refused(texts, "1,x\nkey,a\n2,y")).toMatch(/^Line 1: This row is above the header/)
     expect(await refused(texts, "1,x\n2,y", "--key", "id")).toMatch(/^Line 1: No line names the columns/)
     expect(await refused(texts, "")).toContain("rows is empty")
@@ -293,13 +297,12 @@ it("reads a quote within a cell as text, and a cell of many lines", async () => 
   ])
 })
 
-it("reads a line that the parser gets in steps, wherever a step ends", async () => {
+it("keeps the bytes of a quoted cell", async () => {
   const { loaded } = await withTexts()
-  const end = '""" , ""\n'
-  for (let i = 1; i <= end.length; i++) {
-    const a = "x".repeat(512 * 1024 - 3 - i)
-    expect(await loaded(texts, `key,a,b\n1,"${a}${end}`, "--overwrite")).toEqual([["1", { a: `${a}"`, b: "" }]])
-  }
+  expect(await loaded(texts, 'key,a,b\r\n1,"x\r\ny\rz\n", ",y" \r\n2,"""" , ""\r\n')).toEqual([
+    ["1", { a: "x\r\ny\rz\n", b: ",y" }],
+    ["2", { a: '"', b: "" }]
+  ])
 })
 
 it("creates a store and a map for any JSON only if it is told to", async () => {

@@ -324,6 +324,20 @@ describe("beside the application", () => {
       })
     ))
 
+  it("loses no write that comes after it has read the fields to keep", () =>
+    inMemory(
+      Effect.gen(function* () {
+        yield* words.setMany([0, 1, 2].map((key) => [key, "old"] as const))
+        const loader = yield* Loader.open(words, "overwrite")
+        const stored = yield* loader.read([0, 1, 2, 3])
+        yield* Effect.all([words.set(1, "app"), words.remove(2), words.set(3, "app")])
+        const rows = stored.map(({ version }, key) => ({ line: key + 1, key, value: "file", basedOn: version }))
+        const { entries } = yield* loader.check(rows)
+        expect(yield* loader.write(entries)).toEqual(["replaced", "changed", "changed", "changed"])
+        expect(yield* words.values()).toEqual(["file", "app", "app"])
+      })
+    ))
+
   it("stops at a unique key that it has taken, says how far it got, and can be repeated", () =>
     inMemory(
       Effect.gen(function* () {

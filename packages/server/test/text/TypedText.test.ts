@@ -62,7 +62,7 @@ describe("a number", () => {
     ["1152921504606846976", 2 ** 60],
     ["1152921504606847000", 2 ** 60],
     ["6.0221407599999999e23", 6.02214076e23],
-    ["1.234", refused("ambiguous: its separator may mark thousands or a fraction [decimal]")],
+    ["1.234", refused("ambiguous: its separator may mark thousands or a fraction")],
     ["1,234", refused("[decimal]")],
     ["9007199254740993", refused("would be rounded")],
     ["9007199254740993.0", refused("would be rounded")],
@@ -86,6 +86,19 @@ describe("a number", () => {
   it("has a decimal point where that is preferred, which does not settle a comma", () =>
     expect(column(S.Finite, ["1.234", "1,234"], { prefersPoint: true })).toEqual([1.234, refused("[decimal]")]))
 
+  it("has no preferred point if it ends with a zero", () => {
+    expect(cell(S.Finite, "2.500", { prefersPoint: true })).toEqual(refused("[decimal]"))
+    expect(column(S.Finite, ["2.500", "0.125"], { prefersPoint: true })).toEqual([2.5, 0.125])
+  })
+
+  it("may have the currency of its column", () => {
+    expect(column(S.Finite, ["$1,234.50", "-$5", "$ -6", "($7.25)", "8"])).toEqual([1234.5, -5, -6, -7.25, 8])
+    expect(column(S.Finite, ["1.234\u00a0€", "-0,50 €"])).toEqual([1234, -0.5])
+    for (const text of ["CHF 5", "5CHF", "CHF5", "R$ 5", "5 zł"]) expect(cell(S.Int, text)).toBe(5)
+    for (const text of ["5 ABC", "5€50", "$"]) expect(cell(S.Int, text)).toEqual(refused("is not a number"))
+    expect(column(S.Finite, ["$5", "€5"])).toEqual([refused("another currency"), refused("another currency")])
+  })
+
   it("follows the option, and is refused if it contradicts it", () =>
     expect(column(S.Finite, ["1.234", "2.5"], { decimal: "comma" })).toEqual([1234, refused("decimal comma")]))
 
@@ -93,7 +106,8 @@ describe("a number", () => {
     expect(column(S.Int, ["1,000", "1,234"])).toEqual([1000, 1234])
     expect(column(S.BigInt, ["1.234"])).toEqual([1234n])
     expect(cell(S.Int, "1,000")).toEqual(refused("[decimal]"))
-    expect(cell(S.Int, "1.234", { prefersPoint: true })).toEqual(refused("integer"))
+    expect(column(S.Int, ["1.000", "1.234"], { prefersPoint: true })).toEqual([1000, 1234])
+    expect(cell(S.Int, "1.000", { prefersPoint: true })).toEqual(refused("[decimal]"))
     expect(cell(S.Int, "1.00000000000000000001")).toEqual(refused("would be rounded"))
   })
 })
@@ -107,6 +121,11 @@ describe("a date", () => {
     ["04/04/2025", at("2025-04-04")],
     ["31-Jan-2025", at("2025-01-31")],
     ["March 4th, 2025", at("2025-03-04")],
+    ["2019. 04. 19.", at("2019-04-19")],
+    ["19.4.2019. 10:00Z", at("2019-04-19T10:00Z")],
+    ["25 Sep  2014", at("2014-09-25")],
+    ["31.01.25", refused("[firstYear]")],
+    ["25-Sep-14", refused("[firstYear]")],
     ["2024-02-29", at("2024-02-29")],
     ["0033-01-01", at("0033-01-01")],
     ["-000001-01-01T00:00:00.000Z", at("-000001-01-01T00:00:00.000Z")],
@@ -144,9 +163,10 @@ describe("a date", () => {
       `2025-01-31 ${time}`,
       refused("not a time of day")
     ]),
-    ...["3", "2025", "45688", "31.01.25", "1 Foo 2025", "2025-01-31 x", "+275760-09-13T01:00Z"].map(
-      (text): [string, unknown] => [text, refused("is not a date")]
-    )
+    ...["3", "2025", "45688", "1 Foo 2025", "2025-01-31 x", "+275760-09-13T01:00Z"].map((text): [string, unknown] => [
+      text,
+      refused("is not a date")
+    ])
   ])("%j", (text, expected) => expect(cell(S.Date, text)).toEqual(expected))
 
   it("is settled by its column or by the option", () => {
@@ -158,6 +178,41 @@ describe("a date", () => {
       at("2025-04-03"),
       refused("not a day")
     ])
+  })
+
+  it("with a short year needs its century and its order", () => {
+    const firstYear = 1950
+    expect(column(S.Date, ["25-SEP-49", "Sep 25, 50", "22.02.18"], { firstYear })).toEqual([
+      at("2049-09-25"),
+      at("1950-09-25"),
+      refused("[dateOrder]")
+    ])
+    expect(cell(S.Date, "2/22/18", { firstYear, dateOrder: "mdy" })).toEqual(at("2018-02-22"))
+    expect(column(S.Date, ["18-02-22", "31.01.2025"], { firstYear, dateOrder: "ymd" })).toEqual([
+      at("2018-02-22"),
+      at("2025-01-31")
+    ])
+  })
+
+  it("as a number has the unit of the option, or is plainly in milliseconds", () => {
+    const time = at("2025-01-31T14:30:00.250Z")
+    const units = { s: "1738333800.25", ms: "1738333800250", us: "1738333800250999", ns: "1738333800250999999" }
+    for (const [timeUnit, text] of Object.entries(units))
+      for (const schema of [S.NullOr(S.Date), S.DateFromMillis])
+        expect(cell(schema, text, { timeUnit: timeUnit as "s" })).toEqual(time)
+    expect(cell(S.Date, units.ns, { timeUnit: "s" })).toEqual(refused("not a date in this unit"))
+    expect(cell(S.NullOr(S.Date), units.ms)).toEqual(refused("[timeUnit]"))
+    for (const text of ["2026", "86400000", "1738333800", units.us, "20250131", "20250131143000"]) {
+      expect(cell(S.DateFromMillis, text)).toEqual(refused("[timeUnit]"))
+      expect(json(S.DateFromMillis, text)).toEqual(refused("[timeUnit]"))
+    }
+    expect(column(S.DateFromMillis, ["86400000", "0", "1738333800", units.ms])).toEqual([
+      at("1970-01-02"),
+      at("1970-01-01"),
+      refused("[timeUnit]"),
+      time
+    ])
+    expect(cell(S.Duration, "90", { timeUnit: "s" })).toEqual(Duration.seconds(90))
   })
 
   it("takes the given zone only for a time without one", () =>
@@ -238,8 +293,6 @@ it.each<[string, Any, string, unknown]>([
   ["bigint", S.BigInt, "1.2345678e18", refused("may have lost digits")],
   ["integer", S.Int, "4,00638E+12", refused("may have lost digits")],
   ["integer", S.Int, "4.006381333931E+12", 4_006_381_333_931],
-  ["time as a number", S.DateFromMillis, "20250131", refused("not a date")],
-  ["time as a number", S.DateFromMillis, "86400000", at("1970-01-02")],
   ["nullable", S.NullOr(S.String), " ", " "],
   ["option", S.Option(S.String), " ", Option.some(" ")],
   ["option", S.Option(S.Int), " ", Option.none()],
@@ -442,6 +495,18 @@ it.each<[Any, string, unknown]>([
   [S.Union([S.BigInt, S.Date]), "5", 5n],
   [S.Finite, "1.234", 1.234],
   [S.Finite, "1,234", refused("ambiguous")],
+  [S.Finite, "1.000", refused("ambiguous")],
+  [S.Int, "1.000", refused("ambiguous")],
+  [S.BigDecimal, "2.500", refused("ambiguous")],
+  [S.Json, "1.000", refused("ambiguous")],
+  [S.Struct({ a: S.Int }), '{"a":1.000}', refused("ambiguous")],
+  [S.Array(S.BigInt), "[1.000]", refused("ambiguous")],
+  [S.Array(S.Finite), "[1.000,2.500]", [1, 2.5]],
+  [S.Option(S.DateFromMillis), "2026", refused("ambiguous")],
+  [S.String, "1.000", "1.000"],
+  [S.Finite, "$5", refused("has a currency")],
+  [S.DateFromMillis, "2026", refused("ambiguous")],
+  [S.Union([S.Date, S.Int]), "2026", 2026],
   [S.Date, "3", refused("not a date")],
   [S.Union([S.Finite, S.String]), "9007199254740993", refused("rounded")],
   [S.Struct({ a: S.Int }), "{a:1}", refused("not valid JSON")]
@@ -477,7 +542,8 @@ it.effect("reads back all JSON that Weft writes", () =>
       const [encode, decode, typed] = [S.encodeUnknownSync(codec), S.decodeUnknownSync(codec), reader(schema)]
       for (const value of yield* Arbitrary.sampleEffect(Arbitrary.schema(schema), { count: 10, seed: 1 })) {
         const text = JSON.stringify(encode(value))
-        const read = Result.map(typed.read(argument(text)), encode)
+        const notation = new Notation({ prefersPoint: true, timeUnit: "ms" })
+        const read = Result.map(typed.read(argument(text), notation), encode)
         expect([text, outcome(read)]).toEqual([text, encode(decode(JSON.parse(text)))])
       }
     }

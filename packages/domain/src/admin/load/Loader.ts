@@ -43,6 +43,14 @@ export interface Row {
   readonly line: number
   readonly key: unknown
   readonly value: unknown
+  /** If the value has parts of the stored one: the version that `read` has returned. It replaces no other. */
+  readonly basedOn?: Version | undefined
+}
+
+/** What the map has for a key. Without an entry, the version is 0. */
+export interface Stored {
+  readonly version: Version
+  readonly value?: Result.Result<unknown, StoreError>
 }
 
 /** A row that has passed the check. */
@@ -73,6 +81,7 @@ export type Outcome = "added" | "replaced" | "unchanged" | "kept" | "changed"
 /** A row while it is checked. */
 interface Candidate extends Entry {
   readonly decoded: unknown
+  readonly basedOn: Version | undefined
   seen: Version
   replacedBytes: number
   /** The cells of its unique keys, each with its index. */
@@ -192,7 +201,7 @@ export class Loader {
   }
 
   /** Returns what the cells have. If the map has nothing in their range, one read of that range replaces all others. */
-  private storedAt(tx: TxView, entries: ReadonlyArray<Entry>): ReadonlyArray<Value | undefined> {
+  private storedAt(tx: TxView, entries: ReadonlyArray<{ readonly cell: Key }>): ReadonlyArray<Value | undefined> {
     if (entries.length === 0) return []
     const cells = entries.map(({ cell }) => cell)
     const start = cells.reduce((a, b) => (a < b ? a : b))
@@ -212,6 +221,22 @@ export class Loader {
   /** How many rows the next `check` should get. */
   get rowsPerCheck(): number {
     return this.lengths.next
+  }
+
+  /** Reads the entries into which rows are to be merged. `check` reports a key that can't be stored. */
+  read(keys: ReadonlyArray<unknown>): Effect.Effect<ReadonlyArray<Stored>, StoreError, any> {
+    const { base, indexes, limits } = this
+    return this.operation((tx) => {
+      const cellOf = (key: unknown) => Result.try(() => indexes.key.encode(base.items, key, schemaContextOf(tx)))
+      const cells = keys.map((key) => Result.getOrUndefined(cellOf(key)))
+      const valid = cells.flatMap((cell) => (cell === undefined || cell.length > limits.keyBytes ? [] : { cell }))
+      const stored = new Map(this.storedAt(tx, valid).map((value, i) => [valid[i]!.cell, value]))
+      return base.values.convertAll(cells, (cell): Stored => {
+        const value = stored.get(cell!)
+        if (value === undefined || isExpiredNow(tx, value)) return { version: 0 }
+        return { version: tx.versionOf(cell!), value: base.values.decodeOrError(tx, value, cell!) }
+      })
+    })
   }
 
   /** Checks rows against the store, and against all rows before them. */
@@ -235,7 +260,7 @@ export class Loader {
     })
   }
 
-  private encode(tx: TxView, { key, line, value: decoded }: Row): Candidate | Problem {
+  private encode(tx: TxView, { basedOn, key, line, value: decoded }: Row): Candidate | Problem {
     const { base, indexes, limits, partition } = this
     const context = schemaContextOf(tx)
     let about: Problem["about"] = "key"
@@ -251,7 +276,17 @@ export class Loader {
       const { size } = expiry === undefined ? value : withExpiry(value, expiry)
       const limit = limits.valueBytes < limits.requestBytes ? "valueBytes" : "requestBytes"
       if (size > limits[limit]) throw tooLarge("The stored value", size, limit, limits)
-      return { line, cell, value, decoded, seen: 0, replacedBytes: 0, claims: noClaims, result: "added" }
+      return {
+        line,
+        cell,
+        value,
+        decoded,
+        basedOn,
+        seen: basedOn ?? 0,
+        replacedBytes: 0,
+        claims: noClaims,
+        result: "added"
+      }
     } catch (error) {
       return problemOf(line, error, about)
     }
@@ -264,7 +299,7 @@ export class Loader {
     else if (this.onExisting === "overwrite") {
       row.result = "replaced"
       row.replacedBytes = stored.size
-      row.seen = expiryOf(stored) === undefined ? tx.versionOf(row.cell) : -tx.versionOf(row.cell)
+      row.seen = row.basedOn ?? (expiryOf(stored) === undefined ? tx.versionOf(row.cell) : -tx.versionOf(row.cell))
     } else {
       const why = `The map has another value for the key ${this.show(row.cell)}. Add --overwrite or --keep-existing`
       row.result = { line: row.line, about: "key", why }

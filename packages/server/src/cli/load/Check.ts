@@ -6,13 +6,15 @@
  * one, the check starts over at the end.
  */
 import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
 import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import * as Stream from "effect/Stream"
 import { StepLimit } from "@weft/domain/internal"
 import type * as Loader from "@weft/domain/internal/Loader"
-import { type Conventions, type Reader, Refusal } from "../../text/TypedText.ts"
-import type { Problem } from "./Problem.ts"
+import { isObject } from "../../text/input.ts"
+import { Cell, type Conventions, type Reader, Refusal } from "../../text/TypedText.ts"
+import { mask, masked, type Problem, quoted } from "./Problem.ts"
 import type { Source, TextRow } from "./Source.ts"
 import { pageEntries, type Spool } from "./Spool.ts"
 
@@ -24,6 +26,8 @@ export interface Readers {
   readonly value: Reader<unknown>
   /** Decodes the JSON of a value. Set if its Schema may wait, or read services. */
   readonly decode: ((json: unknown) => Effect.Effect<unknown, Schema.SchemaError>) | undefined
+  /** Makes the JSON of a stored value. Set if a row of a table keeps the fields that have no column. */
+  readonly encode: ((value: unknown) => Effect.Effect<unknown, Schema.SchemaError>) | undefined
 }
 
 export type Counts = Record<Loader.Outcome, number>
@@ -31,12 +35,35 @@ export type Counts = Record<Loader.Outcome, number>
 const cures: Readonly<Record<keyof Conventions, string>> = {
   decimal: "--decimal point or --decimal comma",
   dateOrder: "--date-order dmy or --date-order mdy",
+  firstYear: "--first-year, such as --first-year 1950 for 1950 to 2049, and --date-order dmy, mdy or ymd",
+  timeUnit: "--time-unit s, ms, us or ns",
   timeZone: "--time-zone"
 }
+
+/** What statistics programs and spreadsheets write for nothing. */
+const marker = /^(?:#?n\/?a|none|nil|\(?null\)?|-+|\.+)$/i
 
 interface Row extends Loader.Row {
   readonly text: TextRow
 }
+
+interface Merged extends TextRow {
+  /** The input of the whole value, with the parts that are kept of the stored one. */
+  readonly merged?: unknown
+  readonly basedOn?: Loader.Row["basedOn"]
+}
+
+const needsStored = (row: TextRow | Problem): row is TextRow =>
+  !("cause" in row) && !row.isAboveHeader && (row.columns.isPartial || row.masked !== undefined)
+
+const inputOf = ({ columns, inputs, merged }: Merged): unknown => merged ?? columns.valueOf(inputs)
+
+/** Whether an input has a cell with a mask. */
+const isMasked = (input: unknown): boolean =>
+  input instanceof Cell ? mask.test(input.text) : isObject(input) && Object.values(input).some(isMasked)
+
+const unreadable =
+  "The map's value for its key can't be read, so the fields without a column can't be kept. Add --module FILE, or --replace"
 
 /** One reading of the file. */
 export class Check {
@@ -80,12 +107,44 @@ export class Check {
     if (isGivenUp || this.isFirstBatch) for (const row of batch) this.observe(row)
     if (this.isFirstBatch) for (const notation of notations) notation.forgetAnswers()
     this.isFirstBatch = false
-    if (!isGivenUp) yield* this.checkBatch(batch)
+    const merges = this.readers.encode !== undefined && batch.some(needsStored)
+    for (let from = 0; !isGivenUp && from < batch.length;) {
+      // The stored values of a whole batch may not fit into memory.
+      const some = merges ? yield* this.steps.run((limit) => this.withStored(batch, from, limit)) : batch
+      yield* this.checkBatch(some)
+      from += some.length
+    }
     this.isOutdated ||= notations.some(({ hasMisread }) => hasMisread)
     return this.isOutdated || this.hasAmbiguity || this.problems.length < maxProblems
   })
 
-  private readonly checkBatch = Effect.fnUntraced({ self: this }, function* (batch: ReadonlyArray<TextRow | Problem>) {
+  /** Returns the next rows from `from` on, each merged with the value that the map has for its key. */
+  private readonly withStored = Effect.fnUntraced(
+    { self: this },
+    function* (batch: ReadonlyArray<TextRow | Problem>, from: number, limit: number) {
+      const rows: Array<Merged | Problem> = batch.slice(from, from + Math.min(limit, this.loader.rowsPerCheck))
+      const keyed = rows.flatMap((row, at) => {
+        if (!needsStored(row)) return []
+        const key = this.readers.key.read(row.columns.keyOf(row.inputs), this.source.notations[0])
+        return Result.isSuccess(key) ? { at, row, key: key.success } : []
+      })
+      const stored = yield* this.loader.read(keyed.map(({ key }) => key))
+      for (const [i, { at, row }] of keyed.entries()) {
+        const { value, version } = stored[i]!
+        if (value === undefined) {
+          rows[at] = { ...row, basedOn: 0 }
+          continue
+        }
+        const json = yield* Effect.option(Effect.flatMap(Effect.fromResult(value), this.readers.encode!))
+        rows[at] = Option.isNone(json)
+          ? { line: row.line, cause: unreadable }
+          : { ...row, basedOn: version, merged: this.readers.value.merge(row.columns.valueOf(row.inputs), json.value) }
+      }
+      return rows
+    }
+  )
+
+  private readonly checkBatch = Effect.fnUntraced({ self: this }, function* (batch: ReadonlyArray<Merged | Problem>) {
     const rows: Array<Row> = []
     for (const text of batch) {
       const decoded = "cause" in text ? undefined : this.decodeAsEffect(text)
@@ -107,24 +166,29 @@ export class Check {
     this.readers.value.observe(row.columns.valueOf(row.inputs), notation)
   }
 
-  private read(text: TextRow, decoded?: Result.Result<unknown, Refusal>): Row | Problem {
-    const { columns, inputs, line } = text
+  private read(text: Merged, decoded?: Result.Result<unknown, Refusal>): Row | Problem {
+    const { basedOn, columns, inputs, line } = text
     const notation = this.source.notations[0]
     for (const name of columns.leftOut) if (this.leftOut.size < maxProblems) this.leftOut.add(name)
-    const value = decoded ?? this.readers.value.read(columns.valueOf(inputs), notation)
+    const input = inputOf(text)
+    if (text.masked !== undefined && [input, columns.keyOf(inputs)].flat().some(isMasked))
+      return { line, column: text.masked, cause: masked }
+    const value = decoded ?? this.readers.value.read(input, notation)
     if (columns.hasBlankKey(inputs)) return { line, column: columns.ofKey(), cause: "The key is empty" }
     const key = this.readers.key.read(columns.keyOf(inputs), notation)
     if (Result.isFailure(key))
       return { line, column: columns.ofKey(key.failure.path), cause: this.causeOf(key.failure) }
-    if (Result.isSuccess(value)) return { line, key: key.success, value: value.success, text }
+    if (Result.isSuccess(value)) return { line, key: key.success, value: value.success, basedOn, text }
+    if (basedOn === 0 && columns.required.length > 0)
+      return { line, cause: `Its key is new, and there is no column for ${columns.required.map(quoted).join(", ")}` }
     const { column, rest } = columns.ofValue(value.failure.path)
     return { line, column, cause: (rest.length === 0 ? "" : `${rest.join(".")}: `) + this.causeOf(value.failure) }
   }
 
-  private decodeAsEffect({ columns, inputs }: TextRow): Effect.Effect<Result.Result<unknown, Refusal>> | undefined {
+  private decodeAsEffect(row: Merged): Effect.Effect<Result.Result<unknown, Refusal>> | undefined {
     const { decode, value } = this.readers
     if (decode === undefined) return undefined
-    const read = (how: "read" | "toJson") => value[how](columns.valueOf(inputs), this.source.notations[0])
+    const read = (how: "read" | "toJson") => value[how](inputOf(row), this.source.notations[0])
     const json = read("toJson")
     if (Result.isFailure(json)) return Effect.succeed(json)
     // The reader's own refusal has a path, unless the Schema has failed there for lack of its services.
@@ -135,7 +199,8 @@ export class Check {
     return Effect.result(Effect.mapError(decode(json.success), refusalOf))
   }
 
-  private causeOf({ cause, option }: Refusal): string {
+  private causeOf({ cause, option, text = "" }: Refusal): string {
+    if (marker.test(text)) return `${cause}. If it stands for nothing in CSV, add --null '${text}'`
     this.hasAmbiguity ||= option !== undefined
     return option === undefined ? cause : `${cause}${cause.includes(". Write") ? ", or add" : ". Add"} ${cures[option]}`
   }

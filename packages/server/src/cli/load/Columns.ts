@@ -6,7 +6,7 @@ import * as Result from "effect/Result"
 import { maxValueDepth } from "@weft/domain/core/commits/Limits"
 import { isObject } from "../../text/input.ts"
 import type { Path } from "../../text/Refusal.ts"
-import { Cell, type Field, type Reader, Readings } from "../../text/TypedText.ts"
+import { Cell, EmptyCells, type Field, Notation, type Reader, Readings } from "../../text/TypedText.ts"
 import { quoted } from "./Problem.ts"
 
 /** What the map and the options say about columns. */
@@ -14,6 +14,10 @@ export interface Wanted {
   readonly value: Reader<unknown>
   /** Whether all rows have the same columns. */
   readonly isTable: boolean
+  /** Whether a row changes only the fields that have a column, so that required ones need none. */
+  readonly merges: boolean
+  /** Whether the keys are the numbers of the rows, which follow the inputs of the columns. */
+  readonly isNumbered: boolean
   /** The columns of the key. Empty: those that `weft query` writes. */
   readonly key: ReadonlyArray<string>
   readonly ignore: ReadonlyArray<string>
@@ -21,18 +25,28 @@ export interface Wanted {
   readonly rename: ReadonlyArray<readonly [column: string, field: string]>
 }
 
+/** What a column stands for, if its name alone does not say it. */
+export interface Meaning {
+  /** The name to use instead. Empty for a column that is to be ignored. */
+  readonly name: string
+  /** The names that lead to it within a JSON object. */
+  readonly steps?: ReadonlyArray<string>
+  /** Whether it is only the key, even though a field has its name. */
+  readonly isKey?: true
+}
+
 /** Has the position of the column for each field, or the columns of a nested struct. */
 type Fields = Map<string, number | Fields>
 
 /** So `Is Active` and `is_active` both name the field `isActive`. */
-const folded = (name: string): string =>
+export const folded = (name: string): string =>
   name
     .normalize("NFKC")
     .toLowerCase()
     .replaceAll(/[\s_-]/g, "")
 
 /** Finds a name that is spelled just so, or else the only one that is similar. */
-const indexIn = (names: ReadonlyArray<string>, name: string): number => {
+export const indexIn = (names: ReadonlyArray<string>, name: string): number => {
   if (names.includes(name)) return names.indexOf(name)
   const similar = names.filter((each) => folded(each) === folded(name))
   return similar.length === 1 ? names.indexOf(similar[0]!) : -1
@@ -67,7 +81,12 @@ export class Columns {
   conflict: string | undefined
   /** The columns for which the map has no field. */
   readonly leftOut: Array<string> = []
+  /** Whether a stored value may have parts for which there is no column. */
+  readonly isPartial: boolean = false
+  /** The required fields without a column. */
+  required: ReadonlyArray<string> = []
   private readonly wanted: Wanted
+  private readonly meanings: ReadonlyArray<Meaning | undefined>
   private readonly key: ReadonlyArray<number>
   private readonly fields: Fields = new Map()
   /** The path of each column that is a part of the value, by its position. */
@@ -76,11 +95,12 @@ export class Columns {
   private whole: number | undefined
   private readonly valueFrom: (inputs: ReadonlyArray<unknown>) => unknown
 
-  constructor(names: ReadonlyArray<string>, wanted: Wanted) {
+  constructor(names: ReadonlyArray<string>, wanted: Wanted, meanings: ReadonlyArray<Meaning | undefined> = []) {
     this.names = names
+    this.meanings = meanings
     this.wanted = wanted
     const known = wanted.value.fields.map(({ name }) => name)
-    const hasOptions = wanted.key.length + wanted.rename.length + wanted.ignore.length > 0
+    const hasOptions = wanted.isNumbered || wanted.key.length + wanted.rename.length + wanted.ignore.length > 0
     if (!wanted.isTable && !hasOptions && names.join() === "key,value") {
       this.key = [0]
       this.paths.set(1, [])
@@ -88,43 +108,61 @@ export class Columns {
       this.valueFrom = ([, value]) => (known.includes("value") ? new Readings([value, { value }], 0) : value)
       return
     }
-    const keyNames = wanted.key.length > 0 ? wanted.key : this.keyOfQuery(known)
-    this.key = keyNames.map((name) => indexIn(names, name))
-    this.matches += this.key.filter((at) => at !== -1).length
+    const ofKey = wanted.key.map((name) => indexIn(names, name))
+    this.key = wanted.isNumbered ? [names.length] : ofKey.length > 0 ? ofKey : this.keyOfQuery(known)
+    this.matches += this.key.filter((at) => at in names).length
     const lacksValue = this.assignValue(known)
     const lacksKey =
-      keyNames.length === 0
-        ? "Nothing says which column is the key. Name it with --key"
-        : keyNames.flatMap((name, i) => (this.key[i] === -1 ? `There is no column ${quoted(name)} for the key` : []))[0]
+      this.key.length === 0
+        ? "Nothing says which column is the key. Name it with --key, or add --number-rows if no column is unique"
+        : wanted.key.flatMap((name, i) => (ofKey[i] === -1 ? `There is no column ${quoted(name)} for the key` : []))[0]
     this.lacks = (lacksKey ?? lacksValue)?.concat(`. The columns are ${listOf(names)}`)
     this.valueFrom = this.whole === undefined ? this.objectOf(this.fields, []) : (inputs) => inputs[this.whole!]
+    this.isPartial = wanted.merges && this.whole === undefined && this.mayLack(this.fields, wanted.value.fields, [])
   }
 
   /** `key`, or `key1`, `key2` and so on. A field of that name need not be the key. */
-  private keyOfQuery(known: ReadonlyArray<string>): ReadonlyArray<string> {
-    const has = (name: string) => indexIn(this.names, name) !== -1 && indexIn(known, name) === -1
-    const parts: Array<string> = []
-    while (has(`key${parts.length + 1}`)) parts.push(`key${parts.length + 1}`)
-    return has("key") ? ["key"] : parts
+  private keyOfQuery(known: ReadonlyArray<string>): ReadonlyArray<number> {
+    const names = this.names.map((name, at) => this.meanings[at]?.name ?? name)
+    const find = (name: string) =>
+      indexIn(known, name) === -1
+        ? indexIn(names, name)
+        : this.meanings.findIndex((meaning) => meaning?.isKey && meaning.name === name)
+    const parts: Array<number> = []
+    while (find(`key${parts.length + 1}`) !== -1) parts.push(find(`key${parts.length + 1}`))
+    return find("key") === -1 ? parts : [find("key")]
+  }
+
+  private mayLack(columns: Fields, fields: ReadonlyArray<Field>, path: ReadonlyArray<string>): boolean {
+    const lacks = ({ fields: below, name }: Field) => {
+      const inner = columns.get(name)
+      return inner === undefined || (typeof inner !== "number" && this.mayLack(inner, below(), [...path, name]))
+    }
+    return fields.length === 0 || fields.some(lacks) || this.accepts([...path, "\0"], new Cell("1"))
   }
 
   /** Returns what is missing. */
   private assignValue(known: ReadonlyArray<string>): string | undefined {
-    const { ignore, isTable, key, rename, value } = this.wanted
+    const { ignore, isNumbered, isTable, key, merges, rename, value } = this.wanted
     const renamed = rename.map(([column]) => column)
-    const others: Array<readonly [number, string]> = []
+    const others: Array<readonly [number, string, ReadonlyArray<string>]> = []
     for (const [at, column] of this.names.entries()) {
-      if ((isTable && column === "") || indexIn(ignore, column) !== -1) continue
-      const name = rename[indexIn(renamed, column)]?.[1] ?? column
-      const path = pathIn(value.fields, indexIn(known, name) === -1 ? name.split(".", maxValueDepth + 1) : [name])
+      const meaning = this.meanings[at]
+      if ((isTable && (meaning?.name ?? column) === "") || meaning?.isKey || indexIn(ignore, column) !== -1) continue
+      const newName = rename[indexIn(renamed, column)]?.[1]
+      const name = newName ?? meaning?.name ?? column
+      const steps = newName === undefined ? meaning?.steps : undefined
+      const split = indexIn(known, name) === -1 ? name.split(".", maxValueDepth + 1) : [name]
+      const path = pathIn(value.fields, steps ?? split)
       if (known.includes(path[0]!)) this.assign(at, path)
-      else if (!this.key.includes(at)) others.push([at, name])
+      else if (!this.key.includes(at))
+        others.push([at, name, steps ?? (isTable || newName === undefined ? [name] : split)])
     }
     this.matches += this.paths.size
     const takesAnyName = known.length === 0 ? this.accepts([], {}) : this.accepts(["\0"], new Cell("1"))
     const needsOneColumn = known.length === 0 && !takesAnyName
     // In other lines of the same file, `value` may be one name among several.
-    const mayBeField = takesAnyName && !isTable && key.length > 0
+    const mayBeField = takesAnyName && !isTable && (isNumbered || key.length > 0)
     const isNamedValue = !mayBeField && others.some(([, name]) => folded(name) === "value")
     if (this.paths.size === 0 && others.length === 1 && (isNamedValue || needsOneColumn)) {
       this.whole = others[0]![0]
@@ -133,11 +171,14 @@ export class Columns {
     }
     if (needsOneColumn)
       return "The values of the map have no fields, so it takes one column besides the key. Leave out others with --ignore"
-    for (const [at, name] of others) takesAnyName ? this.assign(at, [name]) : this.leftOut.push(this.names[at]!)
+    for (const [at, , path] of others) takesAnyName ? this.assign(at, path) : this.leftOut.push(this.names[at]!)
     const absent = value.fields.filter(({ name }) => !this.fields.has(name))
     if (absent.length > 0 && this.leftOut.length > 0)
       this.conflict ??= `The map has no field ${listOf(this.leftOut)}, and no column has ${listOf(absent.map(({ name }) => name))}. Add --rename COLUMN=FIELD, or --ignore COLUMN`
-    const required = absent.filter(({ isRequired }) => isRequired).map(({ name }) => name)
+    this.required = absent.filter(({ isRequired }) => isRequired).map(({ name }) => name)
+    // A title has no field, and numbered rows need no column for their key.
+    const isTitle = isTable && isNumbered && known.length > 0 && this.matches === 0
+    const required = isTitle ? known : merges && this.paths.size > 0 ? [] : this.required
     if (required.length === 0) return undefined
     return `There is no column for ${listOf(required)}${this.leftOut.length > 0 ? ". If it has another name, add --rename COLUMN=FIELD" : ""}`
   }
@@ -172,11 +213,14 @@ export class Columns {
     }))
     // Copying is fast, and a field named `__proto__` stays a field.
     const template: Readonly<Record<string, unknown>> = Object.fromEntries(parts.map(({ name }) => [name, null]))
-    const mayBeAbsent = this.wanted.isTable && path.length > 0 && this.accepts(path, new Cell(""))
+    const mayBeAbsent =
+      this.wanted.isTable &&
+      (path.length > 0 || this.wanted.value.fields.length > 0) &&
+      this.accepts(path, new Cell(""))
     return (inputs) => {
       const object = { ...template }
       for (const { from, name } of parts) object[name] = from(inputs)
-      return mayBeAbsent && isAllBlank(object) ? new Cell("") : object
+      return mayBeAbsent && isAllBlank(object) ? new EmptyCells(object) : object
     }
   }
 
@@ -194,17 +238,36 @@ export class Columns {
     return this.key.every((at) => isBlank(inputs[at]))
   }
 
-  /** Whether the column can have an empty string, but an empty cell means something else. */
-  hasEmptyString(at: number): boolean {
+  /** Whether the column is a part of the key or the value. */
+  isUsed(at: number): boolean {
+    return this.paths.has(at) || this.key.includes(at)
+  }
+
+  /** Whether the column makes a field that no Schema describes. */
+  hasNoSchema(at: number): boolean {
+    return at !== this.whole && !this.wanted.value.fields.some(({ name }) => name === this.paths.get(at)?.[0])
+  }
+
+  /** Whether the column can have this very text. Any key can. */
+  takesText(at: number, text: string): boolean {
     const path = this.paths.get(at)
-    if (path === undefined || !this.accepts(path, "")) return false
-    return JSON.stringify(this.jsonAt(path, "")) !== JSON.stringify(this.jsonAt(path, new Cell("")))
+    return path === undefined || this.accepts(path, text)
+  }
+
+  /** Whether the column takes a cell with this word, but not as text. */
+  readsAsNull(at: number, text: string): boolean {
+    const path = this.paths.get(at)
+    if (path === undefined) return false
+    const cell = new Cell(text, new Notation())
+    return (
+      this.accepts(path, cell) && JSON.stringify(this.jsonAt(path, text)) !== JSON.stringify(this.jsonAt(path, cell))
+    )
   }
 
   /** Names the column with a part of the key. Without a path, names all its columns. */
   ofKey([part]: Path = []): string {
     const columns = this.key.length > 1 && typeof part === "number" ? this.key.slice(part, part + 1) : this.key
-    return (columns.length === 0 ? this.key : columns).map((at) => this.names[at]).join(", ")
+    return (columns.length === 0 ? this.key : columns).map((at) => this.names[at] ?? "(number)").join(", ")
   }
 
   /** Returns the column with a part of the value, and the path within its cell. */

@@ -10,6 +10,8 @@ export interface TextRow {
   readonly columns: Columns
   /** One input of `TypedText` for each column. */
   readonly inputs: ReadonlyArray<unknown>
+  /** The name of a column that has a mask in place of a secret. */
+  readonly masked?: string | undefined
   /** Set for a line above the header. If it is no title but a valid row, it must not be skipped. */
   readonly isAboveHeader?: true
 }

@@ -26,7 +26,7 @@ const targetOf = (map: unknown, services: Target["services"]): Target => {
   return { map, key, value, services } as Target
 }
 
-const fromCatalog = Effect.fnUntraced(function* (name: string, create: boolean) {
+const fromCatalog = Effect.fnUntraced(function* ({ create, name, numberRows }: Flags) {
   const useModule = (why: string, orElse = "") =>
     refuse(
       `${why}. Nothing was written. Add --module FILE, where FILE exports the map ${JSON.stringify(name)}.${orElse}`
@@ -34,7 +34,10 @@ const fromCatalog = Effect.fnUntraced(function* (name: string, create: boolean) 
   const found = Option.getOrUndefined(yield* Catalog.get(name))
   // Weft's own maps have their own Schemas.
   if (found === undefined && create && !name.startsWith("weft."))
-    return targetOf(DMap.make(name, { key: Schema.String, value: Schema.Json }), Context.empty())
+    return targetOf(
+      DMap.make(name, { key: numberRows ? Schema.Int : Schema.String, value: Schema.Json }),
+      Context.empty()
+    )
   if (found === undefined)
     return yield* useModule(
       `${JSON.stringify(name)} is not in this store yet`,
@@ -55,6 +58,6 @@ const fromModule = Effect.fnUntraced(function* (name: string, file: string) {
   return yield* refuse(`${file} exports no map named ${JSON.stringify(name)}. Nothing was written.${others}`)
 })
 
-export const openTarget = Effect.fnUntraced(function* ({ create, module, name }: Flags) {
-  return Option.isSome(module) ? yield* fromModule(name, module.value) : yield* fromCatalog(name, create)
+export const openTarget = Effect.fnUntraced(function* (flags: Flags) {
+  return Option.isSome(flags.module) ? yield* fromModule(flags.name, flags.module.value) : yield* fromCatalog(flags)
 })

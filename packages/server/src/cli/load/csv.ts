@@ -2,30 +2,62 @@
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
 import type { Limits } from "@weft/domain/core/commits/Limits"
-import { Cell, type Conventions, Notation } from "../../text/TypedText.ts"
+import { Cell, type Conventions, Notation, Refusal } from "../../text/TypedText.ts"
 import type { Input } from "../input.ts"
 import { formulaStart } from "../query/formats.ts"
-import type { Wanted } from "./Columns.ts"
+import { indexIn, type Wanted } from "./Columns.ts"
 import { findHeader, type Header, maxHeadLength } from "./csvHeader.ts"
-import { type CsvRecord, recordsOf } from "./csvRecords.ts"
+import { type CsvRecord, isQuoted, recordsOf, textOf } from "./csvRecords.ts"
 import { type Block, blocksOf, countLineEnds } from "./lines.ts"
-import { mask, masked, type Problem, quoted } from "./Problem.ts"
+import { mask, type Problem, quoted, Unreadable } from "./Problem.ts"
+import { inputOfSibling } from "./queryColumns.ts"
 import type { Source, TextRow } from "./Source.ts"
 
 export interface Options extends Conventions {
   readonly keepsSpaces: boolean
   /** What becomes of the `'` with which `weft query --csv` keeps a spreadsheet from running a text as a formula. */
   readonly apostrophes: "keep" | "remove" | undefined
+  /** The texts that stand for nothing, each for one column or for all. */
+  readonly nulls: ReadonlyArray<readonly [column: string | undefined, text: string]>
 }
 
-const isEmpty = (cell: string | null): boolean => cell === null || cell.trim() === ""
+const isEmpty = (cell: string): boolean => textOf(cell).trim() === ""
+
+/** What a text stands for in one column, where that is not what a `Cell` makes of it. */
+interface Words {
+  /** Without quotes, these are like an empty cell. */
+  readonly nothing: ReadonlyArray<string>
+  /** Without quotes, these may be either nothing or text. */
+  readonly doubtful: ReadonlyArray<string>
+  /** Within quotes, these are strings. */
+  readonly strings: ReadonlyArray<string>
+  /** Whether an empty cell is the empty string, which is not nothing. */
+  readonly isRequiredText: boolean
+}
+
+const unused: Words = { nothing: [], doubtful: [], strings: [], isRequiredText: false }
+
+const wordsOf = ({ columns, isQuoted: quotesAll }: Header, at: number, { nulls }: Options): Words => {
+  const given = nulls.flatMap(([name, text]) => (name === undefined || indexIn(columns.names, name) === at ? text : []))
+  const isText = (text: string) => columns.takesText(at, text)
+  const isNull = (text: string) => isText(text) && columns.readsAsNull(at, text)
+  if (!columns.isUsed(at)) return unused
+  const usual = given.length > 0 ? [] : ["NULL", "null"].filter((text) => !columns.readsAsNull(at, text))
+  return {
+    nothing: given.length > 0 ? given.filter((text) => text !== "") : ["\\N", ...usual.filter((text) => !isText(text))],
+    doubtful: usual.filter(isText),
+    // `weft query` and PostgreSQL write NULL as an empty cell, and an empty string as `""`.
+    strings: ["NULL", "null", ...(quotesAll ? [] : [""])].filter(isNull),
+    isRequiredText: isText("") && !isNull("")
+  }
+}
 
 /** Turns the records of one reading of the file into rows. */
 class Table {
   private readonly header: Header
   private readonly options: Options
   private readonly notations: ReadonlyArray<Notation>
-  private readonly emptyStrings: ReadonlyArray<boolean>
+  private readonly words: ReadonlyArray<Words>
   /** The columns up to the last one with a name. */
   private readonly width: number
   /**
@@ -39,7 +71,9 @@ class Table {
     this.header = header
     this.options = options
     this.notations = notations
-    this.emptyStrings = columns.names.map((_, at) => columns.hasEmptyString(at))
+    this.words = columns.names.map((_, at) =>
+      wordsOf(header, header.siblings.find((each) => each.at === at)?.into ?? at, options)
+    )
     this.width = columns.names.findLastIndex((name) => name !== "") + 1
   }
 
@@ -63,21 +97,54 @@ class Table {
     const { cells, line } = record
     const { columns } = this.header
     if (cells.every(isEmpty)) return undefined
-    if (columns.names.every((name, i) => name === cells[i]?.trim())) return undefined
+    if (columns.names.every((name, i) => i in cells && name.trim() === textOf(cells[i]!).trim())) return undefined
     const misfit = this.misfit(record)
     if (misfit !== undefined) return { line, cause: misfit }
     const inputs: Array<unknown> = []
+    let masked: string | undefined
     for (let at = 0; at < this.width; at++) {
-      let text = cells[at] as string | null
-      if (text !== null && mask.test(text)) return { line, column: columns.names[at], cause: masked }
-      if (text && columns.names[at] === "" && !columns.leftOut.includes("")) columns.leftOut.push("")
-      if (text !== null && text[0] === "'" && formulaStart.test(text.slice(1))) {
-        if (this.options.apostrophes === undefined) return this.ambiguous(line, at)
-        if (this.options.apostrophes === "remove") text = text.slice(1)
-      }
-      inputs.push(text === null && this.emptyStrings[at] ? "" : new Cell(text ?? "", this.notations[at]))
+      const input = this.inputOf(cells[at]!, at)
+      if (input instanceof Refusal) return { line, column: columns.names[at], cause: input.cause }
+      if (mask.test(cells[at]!) && this.words[at] !== unused) masked ??= columns.names[at]
+      if (columns.names[at] === "" && !isEmpty(cells[at]!) && !columns.leftOut.includes("")) columns.leftOut.push("")
+      inputs.push(input)
     }
-    return { line, columns, inputs }
+    for (const sibling of this.header.siblings) {
+      const { at, into } = sibling
+      const input = inputs[at]
+      if (cells[at] === "" || (this.header.isQuoted && isEmpty(cells[at]!))) continue
+      if (at !== into && (inputs[into] as Cell).text !== "")
+        return { line, column: columns.names[at], cause: "Another column has a value for the same field" }
+      inputs[into] = input instanceof Cell ? inputOfSibling(sibling, input) : input
+    }
+    return { line, columns, inputs, masked }
+  }
+
+  private inputOf(cell: string, at: number): unknown {
+    const { doubtful, isRequiredText, nothing, strings } = this.words[at]!
+    let text = textOf(cell, !this.options.keepsSpaces)
+    if (isQuoted(cell)) {
+      if (strings.includes(text)) return text
+    } else if (nothing.includes(text)) {
+      if (isRequiredText)
+        return new Refusal("stands for nothing, but a value is needed. If it is text, put it in quotes", { text })
+      text = ""
+    } else if (doubtful.includes(text))
+      return new Refusal(`may be text, or stand for nothing. Add --null ${text}, or --null "" to keep it as text`, {
+        text
+      })
+    if (text[0] === "'" && formulaStart.test(text)) {
+      // `weft query` quotes such a cell, and its file needs no --key.
+      const isOfQuery = isQuoted(cell) && this.isOfQuery
+      const apostrophes = this.options.apostrophes ?? (isOfQuery ? "remove" : undefined)
+      if (apostrophes === undefined && this.words[at] !== unused) return ambiguousApostrophe
+      if (apostrophes === "remove") text = text.slice(1)
+    }
+    return new Cell(text, this.notations[at])
+  }
+
+  private get isOfQuery(): boolean {
+    return !this.header.isQuoted && this.header.columns.names.some((name) => /^_*key(?:1|_[a-z]+)?$/.test(name))
   }
 
   private misfit(record: CsvRecord): string | undefined {
@@ -91,13 +158,11 @@ class Table {
       ? undefined
       : `The row has ${length} cells, but line ${line} has ${cells.length}. ${advice}`
   }
-
-  private ambiguous(line: number, at: number): Problem {
-    const cause =
-      "The apostrophe at its start may be text, or may only keep a spreadsheet from running a formula. Add --apostrophes keep or --apostrophes remove"
-    return { line, column: this.header.columns.names[at], cause }
-  }
 }
+
+const ambiguousApostrophe = new Refusal(
+  "The apostrophe at its start may be text, or may only keep a spreadsheet from running a formula. Add --apostrophes keep or --apostrophes remove"
+)
 
 /** Leaves out the lines above `first`. They need not be valid CSV. */
 const from = <E>(first: number, blocks: Stream.Stream<Block, E>): Stream.Stream<Block, E> =>
@@ -116,15 +181,15 @@ export const csv = Effect.fnUntraced(function* (input: Input, wanted: Wanted, op
   const header = yield* Effect.fromResult(findHeader(head, wanted))
   const { columns, delimiter } = header
   const blocks = from(header.line, blocksOf(input.text, limits))
-  // `weft query` and PostgreSQL write NULL as an empty cell, and an empty string as `""`.
-  const marksEmptyStrings = !header.isQuoted && columns.names.some((_, at) => columns.hasEmptyString(at))
-  const notations = columns.names.map(() => new Notation({ ...options, prefersPoint: delimiter === "," }))
-  const records = recordsOf(
-    blocks,
-    { line: header.line, names: columns.names },
-    { delimiter, trims: !options.keepsSpaces, marksEmptyStrings },
-    limits
+  const unknown = options.nulls.find(([name]) => name !== undefined && indexIn(columns.names, name) === -1)?.[0]
+  if (unknown !== undefined)
+    return yield* new Unreadable({
+      problem: { line: header.line, cause: `There is no column ${quoted(unknown)} for --null` }
+    })
+  const notations = columns.names.map(
+    (_, at) => new Notation({ ...options, prefersPoint: delimiter === ",", hasOneType: columns.hasNoSchema(at) })
   )
+  const records = recordsOf(blocks, { line: header.line, names: columns.names, delimiter }, limits)
   const rows = Stream.suspend(() => {
     const table = new Table(header, options, notations)
     const below = Stream.map(records, (some) =>

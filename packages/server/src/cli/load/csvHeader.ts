@@ -1,14 +1,15 @@
 /** Finds the header of a table: the first line that names the columns of the map, with the delimiter that makes it so. */
 import * as Result from "effect/Result"
 import { Columns, type Wanted } from "./Columns.ts"
-import { cellsOfLine } from "./csvRecords.ts"
-import { lineEnd } from "./lines.ts"
+import { firstRecordOf, isQuoted, textOf } from "./csvRecords.ts"
 import { Unreadable } from "./Problem.ts"
+import { namesOfQuery, type Sibling } from "./queryColumns.ts"
 
 export interface Header {
   readonly line: number
   readonly delimiter: string
   readonly columns: Columns
+  readonly siblings: ReadonlyArray<Sibling>
   /** Whether its writer quotes cells without need. Then `""` is just an empty cell. */
   readonly isQuoted: boolean
   /** The cells of each line above it. */
@@ -24,24 +25,58 @@ export const maxHeadLength = 256 * 1024
 const isBetter = ({ columns: a }: Header, { columns: b }: Header): boolean =>
   a.matches === b.matches ? a.names.length > b.names.length : a.matches > b.matches
 
+const filledIn = (cells: ReadonlyArray<string>): number => cells.filter((cell) => textOf(cell) !== "").length
+
+/** Some writers end each row with a delimiter, but not the header. */
+const widthOf = (cells: ReadonlyArray<string>): number => cells.length - Number(cells.at(-1) === "")
+
+/** Where no name is known, the table is what most lines have: a delimiter, and a number of cells. */
+const shapeOf = (lines: ReadonlyArray<string>, delimiters: ReadonlyArray<string>) => {
+  const records = delimiters.flatMap((delimiter) =>
+    lines.map((_, i) => ({ delimiter, width: widthOf(firstRecordOf(lines.slice(i), delimiter)) }))
+  )
+  const alike = Map.groupBy(records, ({ delimiter, width }) => width > 1 && `${delimiter}${width}`)
+  alike.delete(false)
+  const [most] = [...alike.values()].toSorted((a, b) => b.length - a.length || b[0]!.width - a[0]!.width)
+  return most?.[0] ?? { delimiter: delimiters[0]!, width: 1 }
+}
+
 /** `head` is the beginning of the file. */
 export const findHeader = (head: string, wanted: Wanted): Result.Result<Header, Unreadable> => {
-  const lines = head.split(lineEnd, maxTitleLines)
+  const lines = head.split(/(?<=\n|\r(?!\n))/, maxTitleLines)
   // Excel reads such a first line.
-  const declared = /^"?sep=([^"\uFEFF])"?\s*$/i.exec(lines[0]!)?.[1]
+  const declared = /^"?sep=([^"\r\n\uFEFF])"?\s*$/i.exec(lines[0]!)?.[1]
+  const delimiters = declared === undefined ? [",", ";", "\t", "|"] : [declared]
+  const shape = wanted.isNumbered && wanted.value.fields.length === 0 ? shapeOf(lines, delimiters) : undefined
   const fail = (line: number, cause: string) => Result.fail(new Unreadable({ problem: { line, cause } }))
+  const cellsAt = (i: number, delimiter: string) => firstRecordOf(lines.slice(i), delimiter)
   let closest: Header | undefined
   for (const [i, text] of lines.entries()) {
     if (text.trim() === "" || (i === 0 && declared !== undefined)) continue
-    const readings = (declared === undefined ? [",", ";", "\t", "|"] : [declared]).map((delimiter): Header => {
-      const columns = new Columns(cellsOfLine(text, delimiter), wanted)
-      return { line: i + 1, delimiter, columns, isQuoted: /^"[^",]*"/.test(text), above: [] }
+    // A title fills few of the cells.
+    const shaped = shape && cellsAt(i, shape.delimiter)
+    if (shaped && (widthOf(shaped) < shape.width || 2 * filledIn(shaped) <= shape.width)) continue
+    const readings = (shape === undefined ? delimiters : [shape.delimiter]).map((delimiter): Header => {
+      const cells = cellsAt(i, delimiter)
+      const names = cells.map((cell) => textOf(cell))
+      const { fields, siblings } = namesOfQuery(names, wanted)
+      const quotesAll = isQuoted(cells[0] ?? "") && !/[",;\t\r\n]/.test(names[0]!)
+      return {
+        line: i + 1,
+        delimiter,
+        columns: new Columns(names, wanted, fields),
+        siblings,
+        isQuoted: quotesAll,
+        above: []
+      }
     })
     const best = readings.reduce((a, b) => (isBetter(b, a) ? b : a))
     const { conflict, lacks } = best.columns
     if (lacks === undefined && conflict !== undefined) return fail(best.line, conflict)
-    if (lacks === undefined)
-      return Result.succeed({ ...best, above: lines.slice(0, i).map((each) => cellsOfLine(each, best.delimiter)) })
+    if (lacks === undefined) {
+      const above = lines.slice(0, i).map((_, j) => cellsAt(j, best.delimiter).map((cell) => textOf(cell)))
+      return Result.succeed({ ...best, above })
+    }
     if (closest === undefined || isBetter(best, closest)) closest = best
   }
   if (closest === undefined) return fail(1, `The first ${maxTitleLines} lines have no header`)

@@ -5,7 +5,8 @@ import type { Limits } from "@weft/domain/core/commits/Limits"
 import { isObject } from "../../text/input.ts"
 import { type Conventions, Notation, parseJson, type Refusal } from "../../text/TypedText.ts"
 import type { Input } from "../input.ts"
-import { Columns, type Wanted } from "./Columns.ts"
+import { Columns, type Meaning, type Wanted } from "./Columns.ts"
+import { partsBy } from "./jsonPaths.ts"
 import { blocksOf, lineEnd } from "./lines.ts"
 import { mask, masked, type Problem } from "./Problem.ts"
 import type { Source, TextRow } from "./Source.ts"
@@ -21,15 +22,31 @@ export const jsonLines = (input: Input, wanted: Wanted, conventions: Conventions
     if (kept.size === maxKeptColumns) kept.clear()
     return (last = kept.getOrInsertComputed(JSON.stringify(names), () => new Columns(names, wanted)))
   }
+  const partsOf = partsBy(wanted)
+  const columnsOfParts = (parts: ReadonlyArray<Meaning>): Columns => {
+    const meanings = parts.map(({ name, steps }) => ({ name, ...(steps && { steps }) }))
+    if (kept.size === maxKeptColumns) kept.clear()
+    return kept.getOrInsertComputed(
+      JSON.stringify(meanings),
+      () =>
+        new Columns(
+          parts.map(({ name }) => name),
+          wanted,
+          meanings
+        )
+    )
+  }
   const rowOf = (text: string, line: number): TextRow | Problem => {
     if (!text.trimStart().startsWith("{"))
       return { line, cause: "It is no JSON object. Each line must have one. `jq -c '.[]'` converts an array" }
     const json = parseJson(text)
     if (!isObject(json)) return { line, cause: (json as Refusal).cause }
     if (mask.test(text)) return { line, cause: masked }
-    const columns = columnsOf(Object.keys(json))
+    const parts = partsOf?.(json)
+    const columns = parts === undefined ? columnsOf(Object.keys(json)) : columnsOfParts(parts)
+    const inputs = parts?.map((part) => part.input) ?? Object.values(json)
     const cause = columns.lacks ?? columns.conflict
-    return cause === undefined ? { line, columns, inputs: Object.values(json) } : { line, cause }
+    return cause === undefined ? { line, columns, inputs } : { line, cause }
   }
   return {
     notations: [new Notation({ ...conventions, prefersPoint: true })],

@@ -5,14 +5,21 @@ import * as Command from "effect/cli/Command"
 import { hasCode } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import { fileOf, onStore, refuse, showStoreError } from "../common.ts"
-import { flags } from "./flags.ts"
+import { type Flags, flags } from "./flags.ts"
+
+const contradictionIn = ({ firstNumber, keepExisting, key, numberRows, overwrite, replace }: Flags) => {
+  if (keepExisting && (overwrite || replace))
+    return `${replace ? "--replace" : "--overwrite"} and --keep-existing contradict each other`
+  if (numberRows && key.length > 0) return "--number-rows and --key contradict each other"
+  return !numberRows && firstNumber._tag === "Some" ? "--first-number needs --number-rows" : undefined
+}
 
 export const load = Command.make(
   "load",
   flags,
   Effect.fnUntraced(function* (given) {
-    if (given.overwrite && given.keepExisting)
-      return yield* refuse("--overwrite and --keep-existing contradict each other. Nothing was written.")
+    const contradiction = contradictionIn(given)
+    if (contradiction !== undefined) return yield* refuse(`${contradiction}. Nothing was written.`)
     // Other commands need not load the parser.
     const { run } = yield* Effect.promise(() => import("./run.ts"))
     const on = (store: string, create: boolean) => onStore({ ...given, store, create }, run(given))

@@ -22,7 +22,7 @@ import { csv } from "./csv.ts"
 import type { Flags } from "./flags.ts"
 import { jsonLines } from "./jsonLines.ts"
 import { describe, type Problem, quoted } from "./Problem.ts"
-import type { Source } from "./Source.ts"
+import type { Source, TextRow } from "./Source.ts"
 import { Spool } from "./Spool.ts"
 import { openTarget, type Target } from "./Target.ts"
 import { write } from "./write.ts"
@@ -33,13 +33,14 @@ const decoderOf = (codec: Target["value"]): Readers["decode"] => {
   return (json) => Option.match(fast(json), { onNone: () => slow(json), onSome: Effect.succeed })
 }
 
-const readersOf = ({ key, map, value }: Target, { decoded }: Flags): Readers => {
+const readersOf = ({ key, map, value }: Target, { decoded, overwrite, replace }: Flags): Readers => {
   const sideOf = (schema: Target["key"]) => (decoded ? Schema.toType(schema) : schema)
   const mayWait = !decoded && Description.of(map)!.base.codec!.isTransformed
   return {
     key: TypedText.reader(sideOf(key), true),
     value: TypedText.reader(sideOf(value), true),
-    decode: mayWait ? decoderOf(JsonCodec.of(value)) : undefined
+    decode: mayWait ? decoderOf(JsonCodec.of(value)) : undefined,
+    encode: overwrite && !replace ? Schema.encodeUnknownEffect(JsonCodec.of(sideOf(value))) : undefined
   }
 }
 
@@ -51,11 +52,13 @@ const formatOf = Effect.fnUntraced(function* ({ name, text }: Input, given: Flag
   return /\.(?:nd)?jsonl?$/i.test(name) || /^\s*[{[]/.test(start.value) ? "jsonl" : "csv"
 })
 
-const sourceOf = Effect.fnUntraced(function* (input: Input, { value }: Readers, flags: Flags, limits: Limits) {
+const sourceOf = Effect.fnUntraced(function* (input: Input, { encode, value }: Readers, flags: Flags, limits: Limits) {
   const format = yield* formatOf(input, flags.format)
   const wanted: Wanted = {
     value,
     isTable: format === "csv",
+    merges: format === "csv" && encode !== undefined,
+    isNumbered: flags.numberRows,
     key: flags.key.flatMap((names) => names.split(",")),
     ignore: flags.ignore.flatMap((names) => [names, ...names.split(",")]),
     rename: flags.rename
@@ -63,17 +66,33 @@ const sourceOf = Effect.fnUntraced(function* (input: Input, { value }: Readers, 
   const conventions = {
     decimal: Option.getOrUndefined(flags.decimal),
     dateOrder: Option.getOrUndefined(flags.dateOrder),
+    firstYear: Option.getOrUndefined(flags.firstYear),
+    timeUnit: Option.getOrUndefined(flags.timeUnit),
     timeZone: Option.getOrUndefined(flags.timeZone)
   }
   if (format === "jsonl") return jsonLines(input, wanted, conventions, limits)
   const options = {
     ...conventions,
+    nulls: flags.nulls,
     keepsSpaces: flags.keepSpaces,
     apostrophes: Option.getOrUndefined(flags.apostrophes)
   }
   return yield* Effect.catchTag(csv(input, wanted, options, limits), "Unreadable", (error) =>
     Effect.succeed<Source>({ rows: Stream.fail(error), notations: [] })
   )
+})
+
+/** Appends its number to the inputs of each row. */
+const numbered = ({ notations, rows }: Source, first: number): Source => ({
+  notations,
+  rows: Stream.suspend(() => {
+    let next = first
+    const withNumber = (row: TextRow): TextRow => {
+      const number = new TypedText.Cell(String(row.isAboveHeader ? first : next++))
+      return { ...row, inputs: [...row.columns.names.map((_, at) => row.inputs[at]), number] }
+    }
+    return Stream.map(rows, (batch) => batch.map((row) => ("cause" in row ? row : withNumber(row))))
+  })
 })
 
 /** The last reading changes no notation, because the one before it has observed all rows. */
@@ -102,19 +121,32 @@ const prepare = Effect.fnUntraced(
   function* (target: Target, flags: Flags) {
     const loader = yield* Loader.open(
       target.map,
-      flags.overwrite ? "overwrite" : flags.keepExisting ? "keep" : "refuse",
+      flags.overwrite || flags.replace ? "overwrite" : flags.keepExisting ? "keep" : "refuse",
       flags.dryRun
     )
     const input = yield* openInput(flags.file)
     const readers = readersOf(target, flags)
-    const source = yield* sourceOf(input, readers, flags, loader.limits)
+    const read = yield* sourceOf(input, readers, flags, loader.limits)
+    const source = flags.numberRows
+      ? numbered(
+          read,
+          Option.getOrElse(flags.firstNumber, () => 1)
+        )
+      : read
     const { check, spool } = yield* checkAll(source, readers, loader, flags.dryRun)
     const { length } = check.problems
     if (length === 0) return { check, loader, spool }
     yield* printProblems(flags.json, check.problems)
     const found =
       length >= maxProblems ? `${maxProblems} or more problems` : length === 1 ? "a problem" : `${length} problems`
-    return yield* refuse(`${input.name} has ${found}. Nothing was written.`)
+    const has = (words: string) => check.problems.some(({ cause }) => cause.includes(words))
+    const advice =
+      flags.numberRows && has("--keep-existing")
+        ? " To add these rows after those of the map, add --first-number."
+        : has("has the key")
+          ? " If no column is unique, use --number-rows in place of --key."
+          : ""
+    return yield* refuse(`${input.name} has ${found}. Nothing was written.${advice}`)
   },
   Effect.catchTags({
     InputError: ({ message }) => refuse(`${message}. Nothing was written.`),

@@ -12,14 +12,19 @@ import { missingFields } from "@weft/domain/core/values/ShapeDifference"
 import { type ShapeHistory, shapesInUse } from "@weft/domain/core/values/ShapeHistory"
 import * as Entries from "@weft/domain/internal/Entries"
 import { hidden, type Plain } from "./cells.ts"
-import { fieldsOf, type Member, membersAt, withoutNull } from "./members.ts"
-import { type Field, fieldsFor, withDistinctNames } from "./SqlType.ts"
+import { type ExactCell, type Spell, spellingOf } from "./exactCells.ts"
+import { fieldsOf, type Member, membersAt, membersOf, shapesAt, withoutNull } from "./members.ts"
+import { type Field, fieldsFor, kindOf, withDistinctNames } from "./SqlType.ts"
 import { ValueReader } from "./ValueReader.ts"
 
 export interface Column extends Field {
-  readonly from: "key" | "field" | "value" | "schema" | "partition"
+  readonly from: "key" | "field" | "value" | "schema" | "partition" | "exact"
   /** The position within a key that is a tuple. */
   readonly index?: number | undefined
+  /** Set if CSV must spell its values in another way than SQL does. */
+  readonly spell?: Spell | undefined
+  /** The columns whose exact cells this one has. */
+  readonly parts?: ReadonlyArray<Column>
 }
 
 /** Returns the number of parts of a key if it is always a tuple without a rest element, or else `undefined`. */
@@ -28,6 +33,13 @@ const lengthOf = (members: ReadonlyArray<Member>): number | undefined => {
     shape.t === "array" && shape.rest.length === 0 ? shape.elements.length : 0
   )
   return lengths.length === 0 || lengths.includes(0) ? undefined : Math.max(...lengths)
+}
+
+/** Returns a field of the JSON of a struct, which may be in an `Option`, or have a type tag. */
+const fieldIn = (json: any, name: string, isInOption: boolean): Schema.Json | undefined => {
+  const tagged = isInOption ? json?.value : json
+  const struct = Object(typeof tagged?.$weft === "string" && "value" in tagged ? tagged.value : tagged)
+  return Object.hasOwn(struct, name) ? struct[name] : undefined
 }
 
 export interface Options {
@@ -107,12 +119,25 @@ export class Table {
       const path = field.source === undefined ? [] : [field.source]
       // A column with a secret must be read from JSON, because only `redactor` finds all secrets, and it works on JSON.
       const hasSecret = this.secrets.some((shape) => hasSecretAt(shape, path))
-      return { ...field, from: path.length > 0 ? "field" : "value", isDirect: field.isDirect && !hasSecret }
+      const from = path.length > 0 ? "field" : "value"
+      return { ...field, from, isDirect: field.isDirect && !hasSecret, spell: this.spellingOf(field, inUse.flat()) }
     }
     return [
       ...fields.flatMap((field) => fieldsFor(field, field, membersAt(field, structs))),
       ...(inUse.some((members) => fieldsOf(members) === undefined) ? fieldsFor("value", undefined, others) : [])
     ].map(columnOf)
+  }
+
+  private spellingOf(field: Field, inUse: ReadonlyArray<Member>): Spell | undefined {
+    const { source } = field
+    const ofValue = () => shapesInUse(this.history).flatMap((shape) => ValueReader.of(shape).members)
+    if (source === undefined) return spellingOf(field, ofValue(), false)
+    const members = inUse.flatMap((each) => shapesAt(source, each.shape).flatMap((shape) => membersOf(each, shape)))
+    return spellingOf(
+      field,
+      members,
+      inUse.some(({ shape }) => shape.t === "struct" && shape.fields[source]?.optional)
+    )
   }
 
   /**
@@ -131,20 +156,33 @@ export class Table {
       isStruct ? some.map(({ source }) => source!) : undefined
     )
     const hasKey = columns.some(({ from }) => from === "key")
+    const parts = columns.flatMap((column) => column.parts ?? [])
+    const firsts = new Set(parts.filter((part, i) => parts.findIndex(({ source }) => source === part.source) === i))
+    const isWrapped = values?.members.some(({ type }) => type === "option") === true
     return (entry: Entries.Entry): ReadonlyArray<Plain> => {
       if (schema.isRetired) throw new TypeError("its Schema is retired, and should have no entries")
       const key = hasKey ? keys.read(this.redactKey(entry.key())) : null
       const decoded = entry.decode()
       const directValue = direct!.length > 0 ? values!.read(decoded, directFields) : null
-      const jsonValue =
-        values && others!.length > 0 ? values.read(this.redactValue(entry.toJson(decoded)), otherFields) : null
-      return columns.map(({ from, index, isDirect: isFast, source }): Plain => {
+      const json = values && (others!.length > 0 || parts.length > 0) ? this.redactValue(entry.toJson(decoded)) : null
+      const jsonValue = values && others!.length > 0 ? values.read(json, otherFields) : null
+      const exactOf = (column: Column): ExactCell => {
+        const { from, kinds, source, spell } = column
+        if (isStruct !== (from === "field")) return null
+        const plain = kinds === undefined ? null : plainOf(column)
+        // Of the columns of a field with several types, the first has its `null`.
+        const isOwn = plain === null ? firsts.has(column) : kinds!.includes(kindOf(plain))
+        return isOwn ? spell!(source === undefined ? json : fieldIn(json, source, isWrapped)) : null
+      }
+      const plainOf = ({ from, index, isDirect: isFast, source }: Column): Plain => {
+        if (from === "exact") return JSON.stringify(parts.map(exactOf))
         if (from === "key") return index !== undefined && Array.isArray(key) ? (key[index] ?? null) : key
         if (from === "schema" || from === "partition") return from === "schema" ? schema.number : partition
         const value = isDirect && isFast ? directValue : jsonValue
         if (from === "value") return isStruct ? null : value
         return !isStruct ? null : value instanceof Map ? (value.get(source) ?? null) : value === hidden ? hidden : null
-      })
+      }
+      return columns.map(plainOf)
     }
   }
 }

@@ -6,14 +6,25 @@ import * as BigDecimal from "effect/BigDecimal"
 import * as Option from "effect/Option"
 import { maskText } from "@weft/domain/core/values/Secrets"
 
+/** The text of JSON, in a column whose other cells may be plain text. */
+export class JsonText {
+  readonly text: string
+
+  constructor(text: string) {
+    this.text = text
+  }
+}
+
+type Scalar = null | bigint | boolean | number | string | Uint8Array | BigDecimal.BigDecimal
+
 /** A value in the result of a query. */
-export type Cell = null | bigint | boolean | number | string | Uint8Array | BigDecimal.BigDecimal
+export type Cell = Scalar | JsonText
 
 /** Stands for a `Redacted` value. */
 export const hidden = Symbol.for("@weft/server/query/hidden")
 
 /** A stored value, converted for copying into DuckDB. An object is a `Map` of its fields. */
-export type Plain = Cell | Date | typeof hidden | ReadonlyArray<Plain> | ReadonlyMap<string, Plain>
+export type Plain = Scalar | Date | typeof hidden | ReadonlyArray<Plain> | ReadonlyMap<string, Plain>
 
 export const base64Of = (bytes: Uint8Array): string => Buffer.from(bytes).toString("base64")
 
@@ -26,6 +37,7 @@ export const digitsOf = (decimal: BigDecimal.BigDecimal): string => {
 
 /** Returns the JSON of a cell. A number is a string if a double would lose some of its digits, or if JSON lacks it. */
 export const jsonOf = (cell: Cell): null | boolean | number | string => {
+  if (cell instanceof JsonText) return cell.text
   if (typeof cell === "bigint") return Number.isSafeInteger(Number(cell)) ? Number(cell) : String(cell)
   if (typeof cell === "number") return Number.isFinite(cell) ? cell : String(cell)
   if (!BigDecimal.isBigDecimal(cell)) return cell instanceof Uint8Array ? base64Of(cell) : cell

@@ -79,7 +79,9 @@ export const copy = Effect.fnUntraced(function* (
     reveal
   }: { readonly isKept: boolean; readonly megabytes: number | undefined; readonly reveal: boolean }
 ) {
-  const copies = uses.map(({ needed, table }) => new TableCopy(database, table, needed))
+  const copies = uses.map(
+    ({ exact, needed, table }) => new TableCopy(database, table, exact ? [...needed, exact] : needed)
+  )
   const total = sources.flatMap(({ sizes }) => uses.map(({ table }) => sizes.get(table.collection) ?? 0))
   const count = yield* progress(
     "entries",

@@ -3,7 +3,7 @@ import * as BigDecimal from "effect/BigDecimal"
 import * as Result from "effect/Result"
 import { maskText } from "@weft/domain/core/values/Secrets"
 import { textOf, truncate } from "../output.ts"
-import { base64Of, type Cell, digitsOf, jsonOf } from "./cells.ts"
+import { base64Of, type Cell, digitsOf, jsonOf, JsonText } from "./cells.ts"
 
 export interface Heading {
   readonly name: string
@@ -81,8 +81,11 @@ export const asJson: Format = (headings) => {
   return (rows) => rows.map((row) => `{${row.map(fieldOf).join(",")}}`)
 }
 
-/** A spreadsheet runs a field that begins like this as a formula, even if it is quoted. */
-export const formulaStart = /^(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/
+/**
+ * A spreadsheet runs a field that begins like this as a formula, even if it is quoted. Text that has apostrophes there
+ * already gets another one, too, so that a load can remove exactly one.
+ */
+export const formulaStart = /^'*(?:[\t\r\n]|\s*[=+\-@＝＋－＠])/
 
 const isText = (cell: Cell, isJson: boolean): boolean =>
   cell instanceof Uint8Array || (typeof cell === "string" && !(isJson && /^-[\d.]+(?:e[+-]?\d+)?$/i.test(cell)))
@@ -90,11 +93,13 @@ const isText = (cell: Cell, isJson: boolean): boolean =>
 /** Formats one CSV field. NULL becomes an empty field, and an empty string becomes `""`, so that the two differ. */
 const csvOf = (cell: Cell, isJson: boolean): string => {
   if (cell === null) return ""
+  if (cell instanceof JsonText) return csvOf(cell.text, true)
   const plain = plainText(cell)
   const text = isText(cell, isJson) && formulaStart.test(plain) ? `'${plain}` : plain
   // Some spreadsheets also split at semicolons and tabs, and a formula could follow. Many readers trim a field
-  // without quotes.
-  return /^$|[",;\t\r\n]|^\s|\s$/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
+  // without quotes, or take `NULL` for nothing.
+  const isWord = !isJson && /^(?:NULL|null|\\N)$/.test(text)
+  return isWord || text !== plain || /^$|[",;\t\r\n]|^\s|\s$/.test(text) ? `"${text.replaceAll('"', '""')}"` : text
 }
 
 export const asCsv: Format = (headings) => {

@@ -6,6 +6,7 @@ import * as Predicate from "effect/Predicate"
 import type { Catalog } from "./catalog.ts"
 import { jsonAsTextIn, otherMeaningIn } from "./dialect.ts"
 import { type Database, messageOf, seal } from "./duckdb.ts"
+import { type Exact, withExactColumn } from "./exactColumn.ts"
 import { foldCase, written } from "./names.ts"
 import { rewritten } from "./rewrite.ts"
 import { countConditionsOn, scansOf } from "./scans.ts"
@@ -27,12 +28,15 @@ export interface Use {
   readonly uncast: ReadonlyArray<Column>
   /** The columns that the query names. */
   readonly mentioned: ReadonlyArray<Column>
+  /** The hidden column that the copy needs for `--csv`. */
+  readonly exact?: Column
 }
 
 export interface Planned {
   /** The query to run. */
   readonly sql: string
   readonly uses: ReadonlyArray<Use>
+  readonly exact?: Exact | undefined
 }
 
 const tableNamesIn = (tree: unknown) => nodesOf(tree).flatMap(({ table_name: name }) => (name ? foldCase(name) : []))
@@ -117,7 +121,8 @@ export const plan = async (
   database: Database,
   catalog: Catalog,
   sql: string,
-  isKept = false
+  isKept = false,
+  isCsv = false
 ): Promise<Planned | string> => {
   const { connection } = database
   await connection.run(`${seal}; BEGIN`)
@@ -141,7 +146,14 @@ export const plan = async (
   if (asText !== undefined) return asText
   const scansIn = tables.length > 0 ? await scansOf(connection, sql) : () => []
   await connection.run("ROLLBACK")
-  return { sql: rewritten(sql, tree, typed), uses: tables.map((table) => useOf(tree, table, scansIn(table), isKept)) }
+  const [toRun, uses] = [rewritten(sql, tree, typed), tables.map((table) => useOf(tree, table, scansIn(table), isKept))]
+  const [use] = uses
+  const exact =
+    isCsv && !isKept && uses.length === 1
+      ? withExactColumn(toRun, await syntaxOf(connection, toRun), use!.table, mayUseAllColumns)
+      : undefined
+  if (exact === undefined) return { sql: toRun, uses }
+  return { sql: exact.sql, uses: [{ ...use!, exact: exact.column }], exact }
 }
 
 /** The maximum number of tables that an error names. */

@@ -11,10 +11,12 @@ import * as Stream from "effect/Stream"
 import { refuse } from "../common.ts"
 import { escaped } from "../output.ts"
 import { writeStdout } from "../stdout.ts"
-import { type Cell, jsonOf } from "./cells.ts"
+import { type Cell, jsonOf, JsonText } from "./cells.ts"
 import { comparedQuotientIn } from "./comparisons.ts"
 import { otherConversionIn } from "./conversions.ts"
 import { attempt, type Database, seal } from "./duckdb.ts"
+import type { ExactCell } from "./exactCells.ts"
+import type { Exact } from "./exactColumn.ts"
 import { type Format, type Heading, parsed, type Rows } from "./formats.ts"
 import { unaskedRoundingIn } from "./rounding.ts"
 import type { Table } from "./Table.ts"
@@ -76,7 +78,8 @@ export const printResult = Effect.fnUntraced(function* (
   format: Format,
   database: Database,
   sql: string,
-  tables: ReadonlyArray<Table>
+  tables: ReadonlyArray<Table>,
+  exact?: Exact
 ) {
   const { connection } = database
   const started = attempt(database, async () => {
@@ -92,14 +95,28 @@ export const printResult = Effect.fnUntraced(function* (
   const result = yield* Effect.catch(started, (why) => refuse(`The query failed: ${withAdvice(why)}`))
   if (typeof result === "string") return yield* refuse(result)
   const types = result.columnTypes()
-  const headings = result
-    .columnNames()
-    .map((name, i) => ({ name, isJson: isNested(types[i]!) || types[i]!.alias === "JSON" }))
+  const names = result.columnNames()
+  const hidden = exact === undefined ? -1 : names.indexOf(exact.column.name)
+  const visible = [...names.keys()].filter((i) => names[i] !== exact?.column.name)
+  // `unnest` of a struct makes several columns.
+  const positions = exact?.positions.length === visible.length ? exact.positions : []
+  const headings = visible.map((i) => ({ name: names[i]!, isJson: isNested(types[i]!) || types[i]!.alias === "JSON" }))
   const shown = (value: DuckDb.DuckDBValue, i: number): Cell =>
     value !== null && isNested(types[i]!) ? JSON.stringify(nestedOf(value, types[i]!)) : cellOf(value)
+  const rowOf = (row: ReadonlyArray<DuckDb.DuckDBValue>): Rows[number] => {
+    const cells: ReadonlyArray<ExactCell> = hidden === -1 ? [] : JSON.parse(row[hidden] as string)
+    return visible.map((i, at) => {
+      const cell = cells[positions[at] ?? -1]
+      return cell === undefined
+        ? shown(row[i]!, i)
+        : cell === null || typeof cell === "string"
+          ? cell
+          : new JsonText(cell[0])
+    })
+  }
   const pages = Stream.paginate(result, () =>
     attempt(database, () => result.fetchChunk()).pipe(
-      Effect.map((chunk) => (chunk?.getRows() ?? []).map((row) => row.map(shown))),
+      Effect.map((chunk) => (chunk?.getRows() ?? []).map(rowOf)),
       Effect.map((rows) => [[rows], rows.length > 0 ? Option.some(result) : Option.none()] as const),
       Effect.mapError((why) => new Cause.UnknownError(why, withAdvice(why)))
     )

@@ -56,9 +56,15 @@ const printTables = (format: Format, tables: ReadonlyArray<Table>) => {
   return print(format, headings, Stream.succeed(rows))
 }
 
-const planOrRefuse = Effect.fnUntraced(function* (database: Database, catalog: Catalog, sql: string, isKept: boolean) {
+const planOrRefuse = Effect.fnUntraced(function* (
+  database: Database,
+  catalog: Catalog,
+  sql: string,
+  isKept: boolean,
+  isCsv: boolean
+) {
   const planned = yield* Effect.catch(
-    attempt(database, () => plan(database, catalog, sql, isKept)),
+    attempt(database, () => plan(database, catalog, sql, isKept, isCsv)),
     refuse
   )
   if (typeof planned === "string") return yield* refuse(planned)
@@ -78,7 +84,7 @@ const allTables = Effect.fnUntraced(function* ({ others, tables, unreadable }: C
     uncast: [],
     mentioned: []
   }))
-  return { sql: undefined, uses }
+  return { sql: undefined, exact: undefined, uses }
 })
 
 const noSnapshot =
@@ -118,22 +124,26 @@ export const query = Command.make(
       const database = Option.isSome(sql) || file !== undefined ? yield* open : undefined
       const copyFrom = Effect.fnUntraced(function* (stores: ReadonlyArray<Store["Service"]>) {
         const catalog = yield* readCatalog(stores, { reveal: options.reveal, isPartitioned })
-        if (database === undefined) return { sql: undefined, tables: catalog.tables }
+        if (database === undefined) return { sql: undefined, exact: undefined, tables: catalog.tables }
         const isKept = file !== undefined
         // With `--to`, check the query in a second database, because `plan` disables file access in the one that it
         // gets.
         const { uses, ...planned } = yield* Option.isNone(sql)
           ? allTables(catalog)
-          : planOrRefuse(isKept ? yield* open : database, catalog, sql.value, isKept)
+          : planOrRefuse(isKept ? yield* open : database, catalog, sql.value, isKept, csv)
         const copies = yield* copy(database, catalog, uses, { isKept, megabytes, reveal: options.reveal })
         const notes = copies.flatMap((each, i) => notesOn(each, uses[i]!, isKept))
         for (const note of isPartitioned ? [noSnapshot, ...notes] : notes) yield* Console.error(note)
         const misreadings = copies.flatMap((each, i) => misreadingIn(each, uses[i]!) ?? [])
         if (misreadings.length > 0) return yield* refuse(misreadings.join("\n"))
-        return { sql: planned.sql, tables: uses.map(({ table }) => table) }
+        return { sql: planned.sql, exact: planned.exact, tables: uses.map(({ table }) => table) }
       })
       // The stores are closed before the query runs, however long that takes.
-      const { sql: toRun, tables } = yield* Effect.gen(function* () {
+      const {
+        exact,
+        sql: toRun,
+        tables
+      } = yield* Effect.gen(function* () {
         if (Option.isNone(module))
           return yield* onStore(
             options,
@@ -144,7 +154,7 @@ export const query = Command.make(
         )
       }).pipe(Effect.provideService(ReadCacheBytes, cacheBytes))
       if (file !== undefined) yield* Effect.andThen(save(database!, tables, file.partial, file.isFolder), file.complete)
-      yield* toRun === undefined ? printTables(format, tables) : printResult(format, database!, toRun, tables)
+      yield* toRun === undefined ? printTables(format, tables) : printResult(format, database!, toRun, tables, exact)
     },
     Effect.scoped,
     showStoreError
