@@ -6,6 +6,7 @@ import {
   attemptOf,
   clearFirst,
   contentOf,
+  type Contested,
   countMiss,
   Description,
   IsReleasing,
@@ -23,7 +24,7 @@ import { ifPermitted, type Authorize, requirePermissions } from "../auth/permitt
 import { notOffered, ReachesRawStore } from "../auth/rawStore.ts"
 import type { FindDisputed, IdempotencyKey, Member, Merge, Requeuing, ServerCall } from "../collections/Kind.ts"
 import type { Locks } from "../collections/locks/handlerTypes.ts"
-import type { CallId } from "../protocol/calls/callId.ts"
+import type { CallId, TakeId } from "../protocol/calls/callId.ts"
 import { nullsHeader } from "../protocol/calls/nulls.ts"
 import { signatureHeader } from "../protocol/calls/signatures.ts"
 import type { Change, Opening } from "../protocol/live/liveFrames.ts"
@@ -72,8 +73,11 @@ export class MemberCall implements ServerCall {
   readonly id: CallId | undefined
   readonly authorize: Authorize
   private readonly request: Request
-  /** The calls of a batch share this. */
   private schemas: Effect.Effect<Client> | undefined
+  /** Set for a call in a group: its index there. */
+  position: number | undefined
+  /** Set by `replacing` for such a call, if that has found changed data. */
+  miss: Contested | undefined
   taken: string | undefined
   key: IdempotencyKey | undefined
   signatureCheck: Effect.Effect<void, StoreError> | undefined
@@ -161,7 +165,10 @@ export class MemberCall implements ServerCall {
   replacing<E>(isUnchanged: Effect.Effect<boolean, E, any>, write: Effect.Effect<unknown, E, any>) {
     const count = Effect.withFiber((fiber) => {
       const branch = attemptOf(fiber)!
-      return Effect.map(isUnchanged, () => countMiss(branch, contentOf(branch)))
+      return Effect.map(isUnchanged, () => {
+        if (this.position === undefined) countMiss(branch, contentOf(branch))
+        else this.miss = contentOf(branch)
+      })
     })
     // The attempt may have other calls. A branch that repeats the comparison has only the keys of this one.
     return Effect.tap(isUnchanged, (holds) => (holds ? write : Tx.transactWith(count, { store: this.member.store! })))
@@ -223,7 +230,7 @@ export class MemberCall implements ServerCall {
     return withPositions(this.member.store!, from, changes, elementAt)
   }
 
-  requeue(id: CallId, how?: Requeuing) {
+  requeue(id: TakeId, how?: Requeuing) {
     return idempotency.requeue({ name: this.member.name, store: this.member.store! }, id, this.authorize, how)
   }
 
@@ -233,7 +240,7 @@ export class MemberCall implements ServerCall {
 
   withJobTime<O extends object>(job: O, index: number) {
     const times = this.pipelined?.jobTimes
-    return times === undefined ? job : withReservedTime(job, times, index)
+    return times === undefined ? job : withReservedTime(job, times, (this.position ?? 0) + index)
   }
 
   named(name: string) {

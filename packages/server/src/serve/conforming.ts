@@ -8,9 +8,10 @@
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
+import * as Option from "effect/Option"
 import * as Predicate from "effect/Predicate"
 import * as Schema from "effect/Schema"
-import { JsonCodec } from "@weft/domain/internal"
+import { FastParser, JsonCodec } from "@weft/domain/internal"
 import { typedErrorWithoutSecrets, withFramesOf } from "@weft/domain/internal/client"
 import type { Member, Operation } from "../collections/Kind.ts"
 import { failuresOf } from "../protocol/protocolError.ts"
@@ -22,9 +23,12 @@ type Check = (run: Effect.Effect<any, any, any>) => Effect.Effect<any, any, any>
 
 /** Returns a function that tries to encode a value with `schema`, and dies if the value does not match. */
 const checkOf = (schema: Schema.Constraint, describe: (value: unknown, issue: string) => string) => {
-  const encode = Schema.encodeUnknownEffect(JsonCodec.of(wire(schema)))
-  return (value: unknown) =>
-    Effect.catchEager(encode(value), ({ message }) => Effect.die(new TypeError(describe(value, message))))
+  const json = JsonCodec.of(wire(schema))
+  const [encodeFast, encode] = [FastParser.encodeOption(json), Schema.encodeUnknownEffect(json)]
+  return (value: unknown): Effect.Effect<unknown> =>
+    Option.isSome(encodeFast(value))
+      ? Effect.void
+      : Effect.catchEager(encode(value), ({ message }) => Effect.die(new TypeError(describe(value, message))))
 }
 
 /**

@@ -32,8 +32,17 @@ interface Engine {
   readonly clock: Clock.Clock
 }
 
-type CallsOf = (cause: Cause.Cause<unknown> | undefined) => number
-type CauseOf = (index: number) => Cause.Cause<unknown> | undefined
+/** One of the calls that a transaction stands for. */
+interface SharingCall {
+  /** Default: the name of the transaction. */
+  readonly label?: string | undefined
+  /** Why it has failed, although the transaction has succeeded. */
+  readonly cause?: Cause.Cause<unknown> | undefined
+  /** See `countMiss`. */
+  readonly miss?: Contested | undefined
+}
+
+type CallsOf = (cause: Cause.Cause<unknown> | undefined) => ReadonlyArray<SharingCall>
 
 /** The data that has cost an attempt. */
 export interface Contested {
@@ -58,7 +67,7 @@ export class CountedCall implements Participant, OpenCall {
   static readonly is = typeId(this, "CountedCall")
   declare readonly tally: Tally
   declare private readonly transaction: RunningTransaction
-  declare private readonly clock: Clock.Clock
+  declare private readonly engine: Engine
   /**
    * How many calls the time of this call represents, because a name with many calls times only a sample of them. 0
    * means that this call is not timed.
@@ -68,18 +77,18 @@ export class CountedCall implements Participant, OpenCall {
   beganMillis = 0
   /** See `countAsCalls`. */
   declare callsOf: CallsOf | undefined
-  declare causeOf: CauseOf | undefined
+  declare labelOfRun: ((run: number) => string) | undefined
   /** The runs of bodies in this attempt that have not been counted. */
   runs = 1
   /** See `blameLeftOut`. */
   declare leftOutBy: ReadonlyArray<Key> | undefined
-  /** The keys of each `countMiss` in this attempt. */
-  declare misses: Array<ReadonlyArray<Key>> | undefined
+  /** See `countMiss`. */
+  declare miss: Contested | undefined
 
-  constructor({ clock }: Engine, transaction: RunningTransaction, tally: Tally, timeWeight: number) {
+  constructor(engine: Engine, transaction: RunningTransaction, tally: Tally, timeWeight: number) {
     this.tally = tally
     this.transaction = transaction
-    this.clock = clock
+    this.engine = engine
     this.timeWeight = timeWeight
   }
 
@@ -87,14 +96,18 @@ export class CountedCall implements Participant, OpenCall {
     this.runs = 1
     if (this.timeWeight === 0 || this.isRunning) return
     this.isRunning = true
-    this.beganMillis = monotonicMillis(this.clock)
+    this.beganMillis = monotonicMillis(this.engine.clock)
     this.tally.enter(this)
   }
 
-  /** Counts the runs of this attempt as lost. */
-  lose(keys: ReadonlyArray<Key>): void {
-    if (this.runs > 0) this.tally.conflict(keys, this.runs)
+  /** Counts the runs of this attempt as lost, except for the first `from`. */
+  lose(keys: ReadonlyArray<Key>, from = 0): void {
+    for (let run = from; run < this.runs; run++) this.tallyNamed(this.labelOfRun?.(run)).conflict(keys)
     this.runs = 0
+  }
+
+  private tallyNamed(label: string | undefined): Tally {
+    return label === undefined ? this.tally : this.engine.reporter!.transaction(label)
   }
 
   aroundWait(wait: Effect.Effect<void, unknown>, reason: AbortReason): Effect.Effect<void, unknown> {
@@ -104,7 +117,7 @@ export class CountedCall implements Participant, OpenCall {
       this.tally.leave(this)
     } else this.lose("hotRanges" in reason ? hotKeysOf(reason.hotRanges) : "keys" in reason ? userKeysOf(reason) : [])
     this.runs = 0
-    this.leftOutBy = this.misses = undefined
+    this.leftOutBy = this.miss = undefined
     return wait
   }
 
@@ -114,31 +127,36 @@ export class CountedCall implements Participant, OpenCall {
     if (isRunning) tally.leave(this)
     const cause = exit._tag === "Failure" ? exit.cause : undefined
     if (cause !== undefined && Cause.hasInterruptsOnly(cause)) return this.callsOf && this.lose([])
-    const calls = this.callsOf === undefined && this.misses === undefined ? 1 : this.settleRuns(cause)
-    for (let i = 0; i < calls; i++) tally.call(cause ?? this.causeOf?.(i), this.transaction.roundTrips)
-    if (isRunning) tally.time(monotonicMillis(this.clock) - this.beganMillis, this.timeWeight * calls)
+    const millis = isRunning ? monotonicMillis(this.engine.clock) - this.beganMillis : undefined
+    if (this.callsOf === undefined) return this.count(tally, cause, cause ? undefined : this.miss, millis)
+    const calls = this.callsOf(cause)
+    this.lose(this.leftOutBy ?? [], calls.length)
+    for (const call of calls)
+      this.count(this.tallyNamed(call.label), cause ?? call.cause, cause ? undefined : (call.miss ?? this.miss), millis)
   }
 
-  /** Counts the runs of the last attempt that were no calls as lost, and returns the number of calls. */
-  private settleRuns(cause: Cause.Cause<unknown> | undefined): number {
-    const ended = this.callsOf?.(cause) ?? 1
-    const misses = (cause === undefined && this.misses) || []
-    for (const keys of misses) this.tally.conflict(keys)
-    this.runs -= ended
-    this.lose(this.leftOutBy ?? [])
-    return ended - misses.length
+  private count(tally: Tally, cause: Cause.Cause<unknown> | undefined, miss: Contested | undefined, millis?: number) {
+    if (miss !== undefined) return tally.conflict(userKeysOf(miss))
+    tally.call(cause, this.transaction.roundTrips)
+    if (millis !== undefined) tally.time(millis, this.timeWeight)
   }
 }
 
 type InTransaction = { readonly transaction: RunningTransaction }
 
 /**
- * Counts a named transaction as several calls, or as none. `callsOf` gets the cause if the transaction has failed. If it
- * has succeeded, `causeOf` tells which of the calls have failed.
+ * Counts a named transaction as several calls, or as none. `callsOf` gets the cause if the transaction has failed.
+ * `labelOfRun` names the bodies that an attempt begins, in their order.
  */
-export const countAsCalls = ({ transaction }: InTransaction, callsOf: CallsOf, causeOf?: CauseOf): void => {
+export const countAsCalls = (
+  { transaction }: InTransaction,
+  callsOf: CallsOf,
+  labelOfRun?: (run: number) => string
+): void => {
   const counted = transaction.find(CountedCall.is)
-  if (counted !== undefined) Object.assign(counted, { callsOf, causeOf })
+  if (counted === undefined) return
+  counted.callsOf = callsOf
+  counted.labelOfRun ??= labelOfRun
 }
 
 /** Says how many bodies of calls this attempt of a named transaction has begun. Default: 1. */
@@ -153,10 +171,10 @@ export const blameLeftOut = ({ transaction }: InTransaction, contested: Conteste
   if (counted !== undefined) counted.leftOutBy = userKeysOf(contested)
 }
 
-/** Counts one call of this attempt as a lost run: its client has read data that has changed, and will try again. */
+/** Counts this attempt as a lost run, not as a call: its client has read data that has changed, and will try again. */
 export const countMiss = ({ transaction }: InTransaction, contested: Contested): void => {
   const counted = transaction.find(CountedCall.is)
-  if (counted !== undefined) (counted.misses ??= []).push(userKeysOf(contested))
+  if (counted !== undefined) counted.miss = contested
 }
 
 /** Returns the counters of a transaction that the user has named, or `undefined` for any other. */

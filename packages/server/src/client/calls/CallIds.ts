@@ -45,3 +45,27 @@ export class CallIds {
     this.ended.push(id)
   }
 }
+
+/** The id of one call. A group keeps its id until each of its takes has reached its caller, or is undone. */
+export class HeldId {
+  readonly id: CallId
+  /** When the call began, which tells later whether the servers may have evicted its stored outcome. */
+  readonly sinceMillis: number
+  readonly #ids: CallIds
+  #holders = 1
+
+  constructor(ids: CallIds, sinceMillis: number) {
+    this.#ids = ids
+    this.id = ids.next()
+    this.sinceMillis = sinceMillis
+  }
+
+  hold(): this {
+    this.#holders++
+    return this
+  }
+
+  release(): void {
+    if (--this.#holders === 0) this.#ids.release(this.id)
+  }
+}

@@ -9,7 +9,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf, omittable } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { type Stub, collectionKind, type KindTypes, pointRead, rpc, type Types } from "../Kind.ts"
 import { atOnceOrInSteps, stepLimit } from "../writes/largeRemovals.ts"
 
 /** The internal method of a real `DBytes` that the server needs. */
@@ -21,7 +21,7 @@ const bytesTable = (h: LocalBytes) => {
   const bytes = Schema.Uint8ArrayFromBase64
   const bound = omittable(Schema.Int)
   return {
-    size: rpc("read", {}, Schema.Int, () => h.size, batched),
+    size: rpc("read", {}, Schema.Int, () => h.size, pointRead),
     read: rpc("read", { from: bound, until: bound }, bytes, (p) => h.read(p)),
     write: rpc("write", { offset: Schema.Int, bytes }, Schema.Void, (p) => h.write(p.offset, p.bytes)),
     append: rpc("write", { bytes }, Schema.Void, (p) => h.append(p.bytes)),

@@ -6,10 +6,10 @@ import type { DCounter } from "@weft/domain/DCounter"
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { type Stub, collectionKind, type KindTypes, pointRead, rpc, type Types } from "../Kind.ts"
 
 const counterTable = (h: DCounter<any>) => ({
-  get: rpc("read", {}, Schema.Number, () => h.get, batched),
+  get: rpc("read", {}, Schema.Number, () => h.get, pointRead),
   add: rpc("write", { delta: Schema.Number }, Schema.Void, (p) => h.add(p.delta)),
   addAndGet: rpc("write", { delta: Schema.Number }, Schema.Number, (p) => h.addAndGet(p.delta)),
   set: rpc("write", { value: Schema.Number }, Schema.Void, (p) => h.set(p.value)),

@@ -7,17 +7,17 @@ import type { ByKey } from "@weft/domain/DCounter"
 import type { Remote } from "../../client/Remote.ts"
 import { omittable, rangeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { optionsOf } from "../fields.ts"
-import { type Stub, batched, batchedByKey, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { type Stub, collectionKind, type KindTypes, pointRead, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "./clear.ts"
 
 const countersTable = <K>(h: ByKey<K, any>, key: Wire<K>) => {
   const addition = { key, delta: Schema.Number, ...timeToLive }
   const entries = Schema.Array(Schema.Tuple([key, Schema.Number]))
   return {
-    get: rpc("read", { key }, Schema.Number, (p) => h.get(p.key), batched),
-    add: rpc("write", addition, Schema.Void, (p) => h.add(p.key, p.delta, optionsOf(p)), batchedByKey),
-    addAndGet: rpc("write", addition, Schema.Number, (p) => h.addAndGet(p.key, p.delta, optionsOf(p)), batchedByKey),
-    reset: rpc("write", { key }, Schema.Void, (p) => h.reset(p.key), batchedByKey),
+    get: rpc("read", { key }, Schema.Number, (p) => h.get(p.key), pointRead),
+    add: rpc("write", addition, Schema.Void, (p) => h.add(p.key, p.delta, optionsOf(p))),
+    addAndGet: rpc("write", addition, Schema.Number, (p) => h.addAndGet(p.key, p.delta, optionsOf(p))),
+    reset: rpc("write", { key }, Schema.Void, (p) => h.reset(p.key)),
     entries: rpc("read", { range: omittable(rangeOf(key)) }, entries, (p) => h.entries(p.range)),
     ...clearTable(h)
   }

@@ -22,9 +22,9 @@ import { changeOf, wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import {
   type Stub,
-  batched,
   collectionKind,
   type KindTypes,
+  pointRead,
   rpc,
   type ServerCall,
   signed,
@@ -197,7 +197,7 @@ const docTable = (h: AnyDoc, parts: PartCodec) => {
       path,
       Schema.Struct(part),
       (p, server) => withPart(p, server, (doc) => jsonOf(server, doc)),
-      batched
+      pointRead
     ),
     set: rpc(
       "write",

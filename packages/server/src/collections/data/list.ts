@@ -6,7 +6,7 @@ import { requireKnownOptions } from "@weft/domain/internal/client"
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf, omittable, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
-import { type Stub, batched, collectionKind, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { type Stub, collectionKind, type KindTypes, pointRead, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "./clear.ts"
 import { sendItems } from "../writes/largeCalls.ts"
 import { optionalValue, readFirst } from "../writes/readFirst.ts"
@@ -16,7 +16,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
   const many = { values: Schema.Array(value) }
   const bound = omittable(Schema.Int)
   return {
-    get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index), batched),
+    get: rpc("read", at, Schema.Option(value), (p) => h.get(p.index), pointRead),
     set: readFirst(
       rpc("write", { ...at, value }, Schema.Option(value), ({ index, value: item }, server) =>
         server.keeping(
@@ -27,7 +27,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
       ),
       optionalValue
     ),
-    appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values), batched),
+    appendAll: rpc("write", many, Schema.Void, (p) => h.appendAll(p.values)),
     prependAll: rpc("write", many, Schema.Void, (p) => h.prependAll(p.values)),
     insert: rpc("write", { ...at, value }, Schema.Boolean, (p) => h.insert(p.index, p.value)),
     remove: readFirst(
@@ -38,7 +38,7 @@ const listTable = <A>(h: DList<A, any>, value: Wire<A>) => {
     count: rpc("read", { value }, Schema.Int, (p) => h.count(p.value)),
     removeValue: rpc("write", { value }, Schema.Boolean, (p) => h.removeValue(p.value)),
     values: rpc("read", { from: bound, until: bound }, Schema.Array(value), (p) => h.values(p)),
-    size: rpc("read", {}, Schema.Int, () => h.size, batched),
+    size: rpc("read", {}, Schema.Int, () => h.size, pointRead),
     ...clearTable(h),
     changes: changesFeed(changeOf(Schema.Int, value), (p) => h.changes(p))
   }

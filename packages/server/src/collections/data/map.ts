@@ -29,13 +29,12 @@ import { changesFeed, withoutStart } from "../changes.ts"
 import * as Fields from "../fields.ts"
 import {
   type Stub,
-  batched,
-  batchedByKey,
   collectionKind,
   type CollectionSchemas,
   feed,
   type KindTypes,
   type Merge,
+  pointRead,
   rpc,
   type ServerCall,
   signed,
@@ -52,7 +51,6 @@ import { retryUntilWritten } from "../writes/retryUntilWritten.ts"
 /** The operations that replace a value, or remove one that the client has read. */
 const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const update = { key: k, value: v, ...timeToLive }
-  const options = { ...signed, ...batchedByKey }
   /** With `version`, a value at another version is not merged, because the write won't replace it. */
   const mergeAt = (merge: Merge, key: K, value: V, version?: number | "empty") => {
     const found = Effect.map(
@@ -83,7 +81,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
       update,
       Schema.Void,
       (p, server) => keep(p, server, (value) => h.set(p.key, value, Fields.optionsOf(p))),
-      options
+      signed
     ),
     setMany: rpc(
       "write",
@@ -101,7 +99,7 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
       { ...update, expected: Fields.Expected },
       Schema.Boolean,
       (p, server) => keep(p, server, (value) => h.compareAndSet(p.key, p.expected, value, Fields.optionsOf(p))),
-      options
+      signed
     ),
     /** Replaces the value if it is at `version`. Keeps its expiry time, unless there is a time to live. */
     replace: rpc(
@@ -112,14 +110,10 @@ const updateTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
         const write = (value: V) => h.modify(p.key, () => value, Fields.optionsOf(p))
         return server.replacing(hasVersion(p), keep(p, server, write))
       },
-      options
+      signed
     ),
-    compareAndRemove: rpc(
-      "write",
-      { key: k, version: Fields.Version },
-      Schema.Boolean,
-      (p, server) => server.replacing(hasVersion(p), h.remove(p.key)),
-      batchedByKey
+    compareAndRemove: rpc("write", { key: k, version: Fields.Version }, Schema.Boolean, (p, server) =>
+      server.replacing(hasVersion(p), h.remove(p.key))
     )
   }
 }
@@ -129,9 +123,9 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
   const range = { range: omittable(rangeOf(k)) }
   const at = { key: k, value: v, ...timeToLive }
   return {
-    get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key), batched),
+    get: rpc("read", { key: k }, Schema.Option(v), (p) => h.get(p.key), pointRead),
     getMany: rpc("read", { keys: Schema.Array(k) }, Schema.Array(Schema.Option(v)), (p) => h.getMany(p.keys)),
-    has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key), batched),
+    has: rpc("read", { key: k }, Schema.Boolean, (p) => h.has(p.key), pointRead),
     getVersioned: rpc(
       "read",
       { key: k },
@@ -139,7 +133,7 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
         Schema.Struct({ value: v, version: Fields.Version, expiresAtMillis: Schema.optionalKey(Schema.Number) })
       ),
       (p) => h.getVersioned(p.key),
-      batched
+      pointRead
     ),
     getOrSet: readFirst(
       rpc("write", at, v, (p) => h.getOrSet(p.key, () => p.value, Fields.optionsOf(p))),
@@ -154,11 +148,14 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     removeFirst: removeFirstCall(k, h, h),
     ...rangeReadsTable(h, k, k, v),
     takeFirst: readFirst(
-      rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range as {})), // it checks its bounds
+      // The casts are safe, because both operations check the bounds.
+      rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range as {}), {
+        prefetch: (p, limit) => h.keys({ ...(p.range as {}), limit })
+      }),
       (taken) => Option.toArray(taken).flatMap(([key, value]) => [[["key"], key] as const, ...oneValue(value)])
     ),
-    size: rpc("read", {}, Schema.Int, () => h.size, batched),
-    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
+    size: rpc("read", {}, Schema.Int, () => h.size, pointRead),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, pointRead),
     ...clearTable(h),
     evictExpired: rpc("write", Fields.limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: Fields.requeueCall(),
@@ -233,7 +230,7 @@ const indexTable = <I, K, V>(map: DMap<K, V, any>, h: AnyIndex<I, K, V, any>, i:
 })
 
 const uniqueTable = <I, K, V>(h: UniqueIndex<I, K, V, any>, i: Wire<I>, k: Wire<K>, v: Wire<V>) => ({
-  get: rpc("read", { key: i }, Schema.Option(Schema.Tuple([k, v])), (p) => h.get(p.key), batched)
+  get: rpc("read", { key: i }, Schema.Option(Schema.Tuple([k, v])), (p) => h.get(p.key), pointRead)
 })
 
 type IndexTable<I, K, V> = ReturnType<typeof indexTable<I, K, V>>

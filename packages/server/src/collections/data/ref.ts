@@ -15,9 +15,9 @@ import { changesFeed, withoutStart } from "../changes.ts"
 import { Expected, optionsOf, Version } from "../fields.ts"
 import {
   type Stub,
-  batched,
   collectionKind,
   type KindTypes,
+  pointRead,
   rpc,
   type ServerCall,
   signed,
@@ -41,8 +41,8 @@ const refTable = <A>(h: DRef<A, any>, value: Wire<A>) => {
   }
   const hasVersion = (version: number) => Effect.map(h.getVersioned, (found) => found.version === version)
   return {
-    get: rpc("read", {}, value, () => h.get, batched),
-    getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned, batched),
+    get: rpc("read", {}, value, () => h.get, pointRead),
+    getVersioned: rpc("read", {}, Schema.Struct({ value, version: Version }), () => h.getVersioned, pointRead),
     set: rpc(
       "write",
       { value, ...timeToLive },

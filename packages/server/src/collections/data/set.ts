@@ -9,7 +9,7 @@ import type { Remote } from "../../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
 import { fromStart, limitField, optionsOf, requeueCall } from "../fields.ts"
-import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { type Stub, collectionKind, feed, type KindTypes, pointRead, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "./clear.ts"
 import { sendItems } from "../writes/largeCalls.ts"
 import { readFirst } from "../writes/readFirst.ts"
@@ -19,22 +19,23 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
   const range = { range: omittable(rangeOf(value)) }
   const many = { values: Schema.Array(value) }
   return {
-    has: rpc("read", { value }, Schema.Boolean, (p) => h.has(p.value), batched),
-    add: rpc("write", { value, ...timeToLive }, Schema.Boolean, (p) => h.add(p.value, optionsOf(p)), {
-      batchBy: "value"
-    }),
+    has: rpc("read", { value }, Schema.Boolean, (p) => h.has(p.value), pointRead),
+    add: rpc("write", { value, ...timeToLive }, Schema.Boolean, (p) => h.add(p.value, optionsOf(p))),
     addMany: rpc("write", { ...many, ...timeToLive }, Schema.Int, (p) => h.addMany(p.values, optionsOf(p))),
-    remove: rpc("write", { value }, Schema.Boolean, (p) => h.remove(p.value), { batchBy: "value" }),
+    remove: rpc("write", { value }, Schema.Boolean, (p) => h.remove(p.value)),
     removeMany: rpc("write", many, Schema.Int, (p) => h.removeMany(p.values)),
     removeFirst: removeFirstCall(value, { keys: (range) => h.values(range) }, h),
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
     takeFirst: readFirst(
-      rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range as {})), // it checks its bounds
+      // The casts are safe, because both operations check the bounds.
+      rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range as {}), {
+        prefetch: (p, limit) => h.values({ ...(p.range as {}), limit })
+      }),
       (taken) => Option.toArray(taken).map((key) => [["key"], key])
     ),
-    size: rpc("read", {}, Schema.Int, () => h.size, batched),
-    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, batched),
+    size: rpc("read", {}, Schema.Int, () => h.size, pointRead),
+    isEmpty: rpc("read", {}, Schema.Boolean, () => h.isEmpty, pointRead),
     ...clearTable(h),
     evictExpired: rpc("write", limitField, Schema.Int, (p) => h.evictExpired(p.limit)),
     requeue: requeueCall(),

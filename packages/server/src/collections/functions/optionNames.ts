@@ -2,6 +2,13 @@
 
 const common = { payload: true, success: true, error: true, store: true, partition: { of: true, by: true }, run: true }
 
-export const functionOptionNames = { ...common, retry: true, timeout: true, rememberKeysFor: true, transact: true }
+export const functionOptionNames = {
+  ...common,
+  retry: true,
+  timeout: true,
+  ordered: true,
+  rememberKeysFor: true,
+  transact: true
+}
 
 export const queryOptionNames = { ...common, authorize: true, lifetime: true }

@@ -77,10 +77,10 @@ import { addingHandle, addingTable } from "./adding.ts"
 import { bulkHandle, bulkTable, sentCriteria } from "./bulk.ts"
 import {
   type Stub,
-  batched,
   collectionKind,
   type CollectionSchemas,
   type KindTypes,
+  pointRead,
   rpc,
   type ServerCall,
   signed,
@@ -206,7 +206,7 @@ const jobsTable = <A, B>(h: LocalJobs<A, B>, schemas: CollectionSchemas) => {
       Schema.Option(job),
       (p, server) =>
         Effect.zipWith(h.get(p.id), parentFilter<A, B>(server), (found, hideParents) => Option.map(found, hideParents)),
-      batched
+      pointRead
     ),
     list: rpc(
       "read",
@@ -237,7 +237,7 @@ const jobsTable = <A, B>(h: LocalJobs<A, B>, schemas: CollectionSchemas) => {
     cancel: rpc("write", id, Schema.Boolean, (p) => h.cancel(p.id)),
     remove: rpc("write", id, Schema.Boolean, (p) => h.remove(p.id)),
     retry: rpc("write", id, Schema.Boolean, (p, server) => h.forClients.retry(p.id, server.withJobTime({}, 0)), {
-      jobsIn: () => 1
+      jobsIn: 1
     })
   }
 }

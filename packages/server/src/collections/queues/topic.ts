@@ -14,7 +14,7 @@ import { steadyMillis } from "../../client/callTimeouts.ts"
 import { pinnedTo } from "../../client/ownConnection.ts"
 import type { Remote, RemoteShape } from "../../client/Remote.ts"
 import { omittable, StampWire, wire, type Wire } from "../../protocol/Wire.ts"
-import { type Stub, batched, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
+import { type Stub, collectionKind, feed, type KindTypes, rpc, type Types } from "../Kind.ts"
 import { sendItems } from "../writes/largeCalls.ts"
 import { atOnceOrInSteps, stepLimit } from "../writes/largeRemovals.ts"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
@@ -161,7 +161,7 @@ const topicTable = <A>(h: LocalTopic<A>, value: Wire<A>) => {
   const name = { name: Schema.String }
   const from = { from: Schema.optional(From) }
   return {
-    publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values), batched),
+    publishAll: rpc("write", { values: Schema.Array(value) }, Schema.Void, (p) => h.publishAll(p.values)),
     /**
      * The first element has only the position at which the stream begins. So after a reconnect it can continue from
      * there, even if no message has come yet.

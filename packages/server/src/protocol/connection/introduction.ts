@@ -23,6 +23,9 @@ export const Proof = Schema.fromJsonString(
 /** Whether a handshake has failed in a way that no retry changes. */
 export const isFinalRefusal = Schema.is(Schema.Union([StoreError.Denied, StoreError.Unauthenticated]))
 
+/** A client of protocol 5 takes this to mean that it must send the writes of collections alone. */
+export const takesBatches = "reads"
+
 const ServerState = Schema.Struct({
   /** The store of the server does not respond at the moment. The client should prefer another server. */
   isLate: Schema.optional(Schema.Boolean),
@@ -30,10 +33,7 @@ const ServerState = Schema.Struct({
   hasLostStore: Schema.optional(Schema.Boolean),
   /** Present only if the option was set for the server or its store. */
   failoverMillis: Schema.optional(Schema.Finite),
-  /**
-   * Which calls the server accepts in batches: "all" or "reads". Absent if it has no API. A client ignores other
-   * values.
-   */
+  /** `takesBatches` if the server does. Absent if it has no API. A client ignores other values. */
   batches: Schema.optionalKey(Schema.String),
   /** Present only for an end user, who has connected through the application's login. */
   login: Schema.optionalKey(

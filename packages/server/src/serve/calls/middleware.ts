@@ -50,6 +50,8 @@ export interface Call {
 interface GuardedTarget extends Target {
   /** Whether a call has no side effects, so that the server may discard its result and run it again. */
   readonly isRepeatable?: boolean | undefined
+  /** Whether its calls may take effect in any order, unless they are mutations. */
+  readonly isUnordered?: boolean | undefined
   /** Set if each call of the operation is a batch. Returns the number of calls in the batch. */
   readonly sizeOf?: ((payload: any) => number) | undefined
   /** Called for the calls of a pipeline in the order of their arrival, before any limit can delay them. */
@@ -94,7 +96,8 @@ const orderToKeep = (target: GuardedTarget | undefined, lane: LaneName, headers:
   const order = orderOf(headers[orderHeader])
   // Calls in partitions are not ordered, except mutations. The order is kept by a cell with the number of the last
   // committed call (`pipelineEntries.ts`), and partitions share no cell.
-  return target?.circuitBreakerOf === undefined || order?.isMutation === true ? order : undefined
+  const isOrdered = target?.circuitBreakerOf === undefined && target?.isUnordered !== true
+  return isOrdered || order?.isMutation === true ? order : undefined
 }
 
 /**

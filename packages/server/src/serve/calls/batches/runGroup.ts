@@ -1,5 +1,5 @@
 /**
- * Runs a *group*: the batch (`collections/batches/batches.ts`) of a function's calls.
+ * Runs a *group*: the batch (`collections/batches/batches.ts`) of the writes of a collection, or of the calls of a function.
  *
  * The calls commit in subgroups (`Subgroup.ts`), usually one or a few. The transaction of each subgroup reads the
  * group's stored outcome, runs the calls that come next, and adds their results (`progress.ts`). So each call takes
@@ -15,20 +15,8 @@ import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
 import * as Fiber from "effect/Fiber"
 import * as Option from "effect/Option"
-import * as Schema from "effect/Schema"
 import type * as Scope from "effect/Scope"
-import {
-  asReader,
-  attemptOf,
-  countAsCalls,
-  countRuns,
-  hasRedacted,
-  IsAudited,
-  JsonCodec,
-  monotonicMillis,
-  transact
-} from "@weft/domain/internal"
-import { isTraced, typedErrorWithoutSecrets } from "@weft/domain/internal/client"
+import { attemptOf, countAsCalls, countRuns, IsAudited, monotonicMillis, transact } from "@weft/domain/internal"
 import { commitUnknown, hasCode } from "@weft/domain/internal/errors"
 import { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
@@ -38,10 +26,10 @@ import {
   type BatchPayload,
   batchRefused,
   batchTag,
-  failed,
-  isBatchRefused
+  isBatchRefused,
+  maxBatchLength
 } from "../../../collections/batches/batches.ts"
-import type { Call, Member } from "../../../collections/Kind.ts"
+import type { Member } from "../../../collections/Kind.ts"
 import {
   type CallId,
   clockSkew,
@@ -51,26 +39,30 @@ import {
   maxLeadMillis,
   shownId
 } from "../../../protocol/calls/callId.ts"
-import { signatureHeader } from "../../../protocol/calls/signatures.ts"
-import { defectOf, failuresOf, Withdrawn } from "../../../protocol/protocolError.ts"
-import { asFunction } from "../../errors/advice.ts"
-import { markArguments } from "../../schemas/partialArguments.ts"
-import { requireCompatible } from "../../schemas/verdicts.ts"
-import { makeOncePerKey } from "../idempotency.ts"
+import { defectOf, Withdrawn } from "../../../protocol/protocolError.ts"
+import type { MemberCall } from "../../MemberCall.ts"
+import { memberPrefix } from "../idempotency.ts"
 import type { Call as Request } from "../middleware.ts"
-import { finalErrorOf, type Outcome } from "../outcomes.ts"
+import { finalErrorOf } from "../outcomes.ts"
 import { type AnyEffect, outOfOrder } from "../PipelinedCall.ts"
-import { codecsOf } from "../runBatch.ts"
 import { entryOf, type LastCall, storedCalls } from "../storedCalls.ts"
-import { type Group, Subgroup } from "./Subgroup.ts"
+import type { GroupCalls, Received } from "./GroupCalls.ts"
+import { abandon, busyLimit } from "./patience.ts"
 import { fromText, notBegun, type Progress, toText } from "./progress.ts"
-import { CallSpans } from "./spans.ts"
+import { CallSpans, serverSpanOf } from "./spans.ts"
+import { type Group, type History, Subgroup } from "./Subgroup.ts"
 
 /** After this many attempts, a subgroup has only one call. It then competes with other transactions as that call would. */
 const maxSharedAttempts = 4
 
 /** How long a group waits for the call before it, whose keys it probably shares. Slow bodies must still overlap. */
 const maxWaitMillis = 10
+
+/** How many characters the outcome of a group may have, and how many its subgroups may store in all. */
+const maxLength = { outcome: 2 * maxBatchLength, all: 8 * maxBatchLength }
+
+const addLength = (length: number, text: string): number => length + text.length
+const lengthOf = ({ results, taken }: Progress): number => taken.reduce(addLength, results.reduce(addLength, 0))
 
 /** Whether the calls that are left may fare better alone, or need that path for their errors. */
 const stopsGroup = (cause: Cause.Cause<unknown>): boolean => {
@@ -80,41 +72,20 @@ const stopsGroup = (cause: Cause.Cause<unknown>): boolean => {
   return isOfCalls || Option.isSome(finalErrorOf(cause))
 }
 
-/** What all groups of one operation share. `hasServerSpans` is the server's option `traces`. */
-const setUp = (
-  label: string,
-  member: Member,
-  single: Call<any, any, any>,
-  hasServerSpans: boolean,
-  scope: Scope.Scope
-) => {
-  const { error, success } = single
-  const store = member.store!
-  const { decode, encode } = codecsOf(single, true)
-  const encodeError = Schema.encodeUnknownEffect(JsonCodec.of(failuresOf(error)))
-  const ofServer = { kind: "server", attributes: { "rpc.system.name": "effect_rpc", "rpc.method": label } } as const
-  return {
-    label,
-    member,
-    single,
-    scope,
-    store,
-    decode,
-    encode: (outcome: Outcome<unknown>): AnyEffect<string> =>
-      Exit.isSuccess(outcome)
-        ? encode(outcome.value)
-        : Effect.mapEager(encodeError(Cause.squash(outcome.cause)), (json) => failed + JSON.stringify(json)),
-    entries: storedCalls(store),
-    streak: { length: 0 },
-    oncePerKey: makeOncePerKey({ label, name: member.name, store, success, error, takes: false }, false),
-    isSecret: hasRedacted(success.ast) || (error !== undefined && hasRedacted(error.ast)),
-    spanOptions: [...(hasServerSpans ? [ofServer] : []), { attributes: { "weft.store": store.key } }]
-  }
+/** What all groups with one tag share. */
+interface Shared {
+  readonly member: Member
+  readonly callsOf: (received: Received) => GroupCalls
+  /** The server's option `traces`. */
+  readonly hasServerSpans: boolean
+  readonly scope: Scope.Scope
+  readonly entries: ReturnType<typeof storedCalls>
+  readonly history: History
 }
 
 /** One copy of a group. */
 class GroupCopy implements Group {
-  private readonly shared: ReturnType<typeof setUp>
+  private readonly shared: Shared
   private readonly request: Request
   private readonly id: CallId
   private readonly entry: string
@@ -122,58 +93,41 @@ class GroupCopy implements Group {
   private readonly spans: CallSpans | undefined
   /** The furthest progress that this copy has seen committed. */
   private known: Progress = notBegun
+  /** The last progress that this copy has written, which the next subgroup need not parse. */
+  private written: (Pick<LastCall, "outcome" | "taken"> & { readonly progress: Progress }) | undefined
   readonly store: Group["store"]
-  readonly calls: Group["calls"]
-  readonly decode: Group["decode"]
-  readonly encode: Group["encode"]
-  readonly oncePerKey: Group["oncePerKey"]
+  readonly calls: GroupCalls
+  readonly history: History
   readonly causes: Group["causes"] = []
-  readonly streak: Group["streak"]
   lastSingle: Group["lastSingle"]
+  readonly isTooBusy = busyLimit()
   busyMillis = 0
   wastedRuns = 0
   deadlineMillis = Infinity
 
-  constructor(
-    shared: ReturnType<typeof setUp>,
-    { calls, spans }: BatchPayload,
-    request: Request,
-    id: CallId,
-    authorize: Authorize,
-    fiber: Fiber.Fiber<unknown, unknown>
-  ) {
-    const { inGroup, keyOf } = shared.single
+  constructor(shared: Shared, received: Received, authorize: Authorize) {
+    const { fiber, id, payload, request } = received
     this.shared = shared
     this.request = request
     this.id = id
     this.entry = entryOf(fiber, id.series)
     this.authorize = authorize
-    this.spans =
-      spans !== undefined || isTraced(fiber) ? new CallSpans(shared.label, shared.spanOptions, spans) : undefined
-    this.store = shared.store
-    this.streak = shared.streak
-    this.calls = inGroup === undefined ? [] : calls
-    this.decode = shared.decode
-    this.encode = shared.encode
-    // Each subgroup has checked the permission already.
-    this.oncePerKey =
-      keyOf && ((payload, next) => shared.oncePerKey(fiber, { id, key: keyOf(payload), authorize: (run) => run }, next))
+    this.store = shared.member.store!
+    this.history = shared.history
+    this.calls = shared.callsOf(received)
+    this.spans = CallSpans.of(fiber, payload.spans, (index) => {
+      const [name, ofTransaction] = [this.calls.labelOf(index), { attributes: { "weft.store": this.store.key } }]
+      return { name, options: shared.hasServerSpans ? [serverSpanOf(name), ofTransaction] : [ofTransaction] }
+    })
   }
 
-  body(payload: any, index: number): AnyEffect {
-    const { member, single } = this.shared
-    const { client, headers } = this.request
-    const args = single.keyOf ? payload.args : payload
-    markArguments(member, client, headers[signatureHeader], args)
-    const { error } = single
-    const own = single.inGroup!.run(args)
-    const shown = error === undefined ? own : Effect.mapError(own, (each) => typedErrorWithoutSecrets(error, each))
-    return this.spans?.around(index, shown) ?? shown
+  body(payload: unknown, index: number): AnyEffect {
+    const own = this.calls.run(payload, index)
+    return this.spans?.around(index, own) ?? own
   }
 
-  /** Its body still runs, so it counts towards `maxCalls`, and a server that stops waits for it. */
-  adopt(fiber: Fiber.Fiber<unknown, unknown>): void {
-    this.request.countUntilEnd?.(Fiber.runIn(fiber, this.shared.scope))
+  abandon(fiber: Fiber.Fiber<unknown, unknown>): boolean {
+    return abandon(fiber, this.request, this.shared.scope)
   }
 
   respond(): AnyEffect {
@@ -184,7 +138,7 @@ class GroupCopy implements Group {
       pipelined,
       Effect.flatMap(this.stop(), () => this.results())
     )
-    if (calls.length === 0) return stopped
+    if (calls.texts.length === 0) return stopped
     const all: AnyEffect = Effect.suspend(() =>
       this.known.state === "open" ? Effect.andThen(this.advance(this.known.results.length, 0), all) : this.results()
     )
@@ -225,24 +179,36 @@ class GroupCopy implements Group {
     const { sequence, series } = id
     return Effect.flatMap(shared.entries.last(entry), (last): AnyEffect<Progress> => {
       if (last !== undefined && last.sequence > sequence) return id.isWithdrawal ? Effect.succeed(notBegun) : late(id)
-      const before = last?.sequence === sequence ? fromText(last.outcome, series) : notBegun
+      const before = last?.sequence === sequence ? this.progressOf(last) : notBegun
       // Another copy may have run calls that this server knows nothing of.
       if (before.results.length > 0) this.request.pipelined?.noteDataWrite()
       if (before.state !== "open") return Effect.succeed(before)
       return Effect.flatMap(shared.entries.now, (now) =>
         Effect.tap(next(before, last, now), (after) => {
           if (after === before) return Effect.void
-          const outcome = toText(after, shared.isSecret ? series : undefined)
-          return shared.entries.replace(entry, last, { sequence, outcome, taken: "" }, now)
+          const outcome = toText(after, this.calls.isSecret ? series : undefined)
+          const taken = after.taken.length === 0 ? "" : memberPrefix(shared.member.name) + after.taken.join("\n")
+          this.written = { outcome, taken, progress: after }
+          return shared.entries.replace(entry, last, { sequence, outcome, taken }, now)
         })
       )
     })
   }
 
+  private progressOf({ outcome, taken }: LastCall): Progress {
+    const { id, shared, written } = this
+    if (written?.outcome === outcome && written.taken === taken) return written.progress
+    const lines = taken === "" ? [] : taken.slice(memberPrefix(shared.member.name).length).split("\n")
+    return { ...fromText(outcome, id.series), taken: lines }
+  }
+
   /** Lets no copy run a further call. Only a new entry needs the permission, because it takes room in the store. */
   private stop(): AnyEffect<unknown> {
-    const stopped = this.update(({ results }, last) =>
-      Effect.as(last === undefined ? this.authorize(Effect.void) : Effect.void, { results, state: "stopped" as const })
+    const stopped = this.update((before, last) =>
+      Effect.as(last === undefined ? this.authorize(Effect.void) : Effect.void, {
+        ...before,
+        state: "stopped" as const
+      })
     )
     return Effect.map(Tx.transactWith(stopped, { store: this.store }), (progress) => (this.known = progress))
   }
@@ -250,8 +216,8 @@ class GroupCopy implements Group {
   /** Commits the subgroups from the call `from` on. The earlier ones have stored `usedLength` characters. */
   private advance(from: number, usedLength: number): AnyEffect<unknown> {
     return Effect.contextWith((context: Context.Context<any>) => {
-      const { label, single, store } = this.shared
-      const timeoutMillis = single.inGroup!.timeoutMillis ?? Infinity
+      const { calls, store } = this
+      const { timeoutMillis } = calls
       let beganMillis: number | undefined
       let written: Progress | undefined
       let following: Fiber.Fiber<unknown, unknown> | undefined
@@ -261,8 +227,7 @@ class GroupCopy implements Group {
       }
       const onQueued = () => {
         if (written?.state !== "open") return
-        const length = written.results.reduce((sum, text) => sum + text.length, usedLength)
-        following = Effect.runForkWith(context)(this.advance(written.results.length, length))
+        following = Effect.runForkWith(context)(this.advance(written.results.length, usedLength + lengthOf(written)))
       }
       const participant = { beforeBody: dropFollowing, aroundWait: <W>(wait: W) => dropFollowing() ?? wait }
       const body = Effect.withFiber((fiber) => {
@@ -275,7 +240,7 @@ class GroupCopy implements Group {
         )
       })
       const ended = Effect.flatMap(
-        transact(body, store, { label, spanName: batchTag, participant, onQueued }),
+        transact(body, store, { label: calls.labelOf(from), spanName: batchTag, participant, onQueued }),
         (progress) => {
           this.known = progress
           return following === undefined ? Effect.void : Fiber.join(following)
@@ -285,17 +250,19 @@ class GroupCopy implements Group {
     })
   }
 
-  /** Makes reports count the calls of a subgroup, each with its own error. The calls that go alone are counted then. */
+  /** Makes reports count each call of a subgroup under its operation. The calls that go alone are counted then. */
   private count(fiber: Fiber.Fiber<unknown, unknown>, from: number, written: () => Progress | undefined): void {
-    const indexesOf = (texts: ReadonlyArray<string> = []) =>
-      texts.flatMap((text, index) => (index < from || text === absent ? [] : index))
-    let indexes: ReadonlyArray<number> = []
+    const { calls, causes } = this
+    const countedOf = (texts: ReadonlyArray<string> = []) =>
+      texts.slice(from).flatMap((text, i) => {
+        const index = from + i
+        return text === absent ? [] : { label: calls.labelOf(index), cause: causes[index], miss: calls.missOf?.(index) }
+      })
     countRuns(attemptOf(fiber)!, 0)
     countAsCalls(
       attemptOf(fiber)!,
-      (cause) =>
-        (indexes = indexesOf(cause === undefined ? written()?.results : stopsGroup(cause) ? [] : this.calls)).length,
-      (i) => this.causes[indexes[i]!]
+      (cause) => countedOf(cause === undefined ? written()?.results : stopsGroup(cause) ? [] : calls.texts),
+      (run) => calls.labelOf(Math.min(from + run, calls.texts.length - 1))
     )
   }
 
@@ -303,47 +270,39 @@ class GroupCopy implements Group {
     const { atMillis } = this.id
     if (atMillis !== undefined && (atMillis < now - maxAgeMillis || atMillis > now + maxLeadMillis))
       return Effect.fail(clockSkew(atMillis, now))
-    const { headers, pipelined } = this.request
     const attempt = attemptOf(fiber)!
     // The audit log has one record for each commit.
     const isSingle = fiber.getRef(IsAudited) || attempt.transaction.number > maxSharedAttempts
-    const length = before.results.reduce((sum, text) => sum + text.length, usedLength)
-    const subgroup = new Subgroup(this, attempt, before.results.length, isSingle, length)
-    const checkOrder = pipelined?.beginSubgroup(this.store, fiber)
-    const signature = headers[signatureHeader]
-    const permitted = this.authorize(
-      signature === undefined ? Effect.void : requireCompatible(this.shared.member, signature)
+    const room = Math.min(maxLength.outcome, maxLength.all - usedLength) - lengthOf(before)
+    const subgroup = new Subgroup(this, attempt, before.results.length, isSingle, room)
+    const checkOrder = this.request.pipelined?.beginSubgroup(this.store, fiber)
+    const permitted = this.authorize(Effect.void)
+    const run = () => subgroup.run()
+    return Effect.flatMap(
+      Effect.flatMapEager(permitted, () => this.calls.around?.(run) ?? run()),
+      (state: Progress["state"]) => {
+        const results = before.results.concat(subgroup.results)
+        const hasTaken = subgroup.taken.some((text) => text !== "")
+        const taken = hasTaken
+          ? [...before.results.map((_, i) => before.taken[i] ?? ""), ...subgroup.taken]
+          : before.taken
+        // A subgroup without calls changes no data, and so need not wait for the calls before it.
+        const checked = (subgroup.results.length > 0 && checkOrder?.(state === "complete")) || Effect.void
+        return Effect.as(checked, { state, results, taken })
+      }
     )
-    const run = Effect.andThen(
-      permitted,
-      asReader(
-        asFunction(() => subgroup.run()),
-        pipelined
-      )
-    )
-    return Effect.flatMap(run, (state): AnyEffect<Progress> => {
-      const after = { state, results: [...before.results, ...subgroup.results] }
-      // A subgroup without calls changes no data, and so need not wait for the calls before it.
-      return Effect.as((subgroup.results.length > 0 && checkOrder?.(state === "complete")) || Effect.void, after)
-    })
   }
 }
 
-/** Returns the function that runs the groups of `single`, which is an operation of a function. */
-export const groupRunner = (
-  label: string,
-  member: Member,
-  single: Call<any, any, any>,
-  hasServerSpans: boolean,
-  scope: Scope.Scope
-) => {
-  const shared = setUp(label, member, single, hasServerSpans, scope)
-  return (payload: BatchPayload, request: Request, authorize: Authorize): AnyEffect =>
+/** Returns the function that runs the groups with one tag. */
+export const groupRunner = (options: Omit<Shared, "entries" | "history">) => {
+  const shared = { ...options, entries: storedCalls(options.member.store!), history: { streak: 0, wasSlow: false } }
+  return (payload: BatchPayload, request: Request, authorize: Authorize, newCall: () => MemberCall): AnyEffect =>
     Effect.withFiber((fiber) => {
       const id = fromHeaders(request.headers, true)
       if (StoreError.is(id)) return Effect.fail(id)
       // Without an id, a group can't store its progress. Mutations have an order of their own.
       if (id === undefined || request.pipelined?.order.isMutation === true) return authorize(Effect.fail(batchRefused))
-      return new GroupCopy(shared, payload, request, id, authorize, fiber).respond()
+      return new GroupCopy(shared, { payload, request, id, fiber, newCall }, authorize).respond()
     })
 }
