@@ -1,5 +1,5 @@
 /**
- * Tests `Batcher`, which sends concurrent calls of one operation as one RPC. A batched call must have the result, the
+ * Tests `Batcher`, which sends concurrent calls as one RPC. A batched call must have the result, the
  * effect and the order that it would have if it were sent alone.
  */
 import {
@@ -16,8 +16,7 @@ import {
   SchemaGetter,
   SchemaTransformation,
   Scope,
-  Stream,
-  Tracer
+  Stream
 } from "effect"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { describe, expect, it } from "vitest"
@@ -28,7 +27,6 @@ import * as RetryPolicy from "@weft/domain/RetryPolicy"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import * as Collections from "../../src/Collections.ts"
 import { batchFields, batchTag, maxBatchLength } from "../../src/collections/batches/batches.ts"
-import { planOf } from "../../src/collections/plan.ts"
 import * as Permissions from "../../src/Permissions.ts"
 import { fencesHeader } from "../../src/protocol/calls/sessionHeaders.ts"
 import { tokenOf } from "../client/simulation/Cluster.ts"
@@ -64,12 +62,11 @@ const api = {
 const others = {
   loose: DMap.make("loose", { key: Int, value: Schema.Unknown }),
   suffixed: DMap.make("suffixed", { key: Int, value: Schema.ReadonlySet(Suffixed) }),
-  bounded: DQueue.make("bounded", { value: Int, capacity: 6 }),
   locks: Lock.make("locks")
 }
 const all = { ...api, ...others }
 const remote = Collections.remote(all)
-const { bounded, bytes, counter, counters, doc, jobs, list, locks, map, queue, ref, set, space, texts, topic } = remote
+const { bytes, counter, counters, doc, jobs, list, locks, map, queue, ref, set, space, texts, topic } = remote
 
 type Work<A = unknown> = Effect.Effect<A, unknown, Collections.Remote>
 
@@ -113,7 +110,7 @@ const rows: Readonly<Record<string, (i: number) => Work>> = {
   "set.isEmpty": () => set.isEmpty,
   "counter.get": () => counter.get,
   "counters.add": (i) => counters.add(i, i === 9 ? Number.MAX_SAFE_INTEGER : i),
-  "counters.addAndGet": (i) => counters.addAndGet(12 - i, 1),
+  "counters.addAndGet": (i) => counters.addAndGet(i === 3 ? 20 : 12 - i, 1),
   "counters.add that overflows at the commit": (i) => counters.add(i, 5),
   "counters.reset": (i) => counters.reset(2 * i),
   "counters.get": (i) => counters.get(i),
@@ -176,7 +173,7 @@ const withClient = <A>(
 
 const batchesIn = (sent: ReadonlyArray<string>) => sent.filter((tag) => tag === batchTag).length
 
-/** Runs all rows. A variant has a client of its own, because a client pauses its batches after a refusal. */
+/** Runs all rows. A client pauses the batches of a collection after a refusal, so a variant has a client of its own. */
 const play = (run: typeof burst, setting?: Setting) =>
   withClient(function* (first) {
     const results: Record<string, unknown> = {}
@@ -195,18 +192,7 @@ const oneByOne: typeof burst = (call) => Effect.all(Array.makeBy(count, (i) => o
 let cachedResults: ReturnType<typeof play> | undefined
 const unbatchedResults = () => (cachedResults ??= play(oneByOne))
 
-describe("each operation that has batches", () => {
-  it("has a row in this file's table of calls", () => {
-    const tags = planOf(api).members.flatMap(([tag, { table }]) =>
-      Object.keys(table).flatMap((name) => (tag !== "texts" && table[name]!.batchBy ? [`${tag}.${name}`] : []))
-    )
-    expect(
-      Object.keys(rows)
-        .filter((name) => !name.includes(" "))
-        .sort()
-    ).toEqual(tags.sort())
-  })
-
+describe("a burst of calls of one operation", () => {
   it.each<Setting>([{}, { storeMillis: 1 }])(
     "gives the same results and data in batches as in single calls, with %o",
     async (setting) => {
@@ -245,7 +231,7 @@ describe("a call in a batch", () => {
         [9, 9],
         [11, 50]
       ])
-      expect(sent.filter((tag) => tag === "map.remove")).toHaveLength(2)
+      expect(sent).toContain(batchTag)
     }))
 
   it("treats a value that JSON can't hold as an unbatched call does", () =>
@@ -277,10 +263,10 @@ describe("a call in a batch", () => {
     withClient(function* ({ connect }) {
       const { sent, use } = yield* connect("server", { retry: Schedule.recurs(0), timeout: 200 })
       yield* use(set.size)
-      // Each third call repeats a key, and so begins a batch. Each batch has a value that is not unique.
-      const sets = Array.makeBy(22, (i) => outcomeOf(map.set(i < 4 ? 10 + i : (i - 4) % 3, i % 3 === 0 ? 0 : i)))
-      const expected = Array.makeBy(22, (i) => (i > 0 && i % 3 === 0 ? "NotUnique" : undefined))
-      expect([yield* use(together(sets)), batchesIn(sent)]).toEqual([expected, 11])
+      // Each of the three batches has a value that is not unique. The last two are sent again, empty.
+      const sets = Array.makeBy(150, (i) => outcomeOf(map.set(i, i % 20 === 0 ? 0 : i)))
+      const expected = Array.makeBy(150, (i) => (i > 0 && i % 20 === 0 ? "NotUnique" : undefined))
+      expect([yield* use(together(sets)), batchesIn(sent)]).toEqual([expected, 5])
     }))
 
   it("fails if its client has closed, also while the other callers try again", () =>
@@ -423,21 +409,11 @@ it("a server refuses a batch that is longer than maxBatchLength", () => {
 
 describe("a call is sent unbatched", () => {
   const sets = burst((i) => map.set(i, i))
-  const parent = Tracer.externalSpan({ traceId: "1".repeat(32), spanId: "2".repeat(16) })
   const login = { user: "", maxRequestBytes: 4096 }
 
   it.each<{ name: string; calls?: Work; setting?: Setting }>([
     { name: "under a lock", calls: locks.write("/").withLock(sets) },
     { name: "with a header", calls: RpcClient.withHeaders(sets, { tenant: "a" }) },
-    { name: "with a span", calls: Effect.withParentSpan(sets, parent) },
-    {
-      name: "if it may block",
-      calls: Effect.timeoutOption(
-        burst((i) => bounded.offer(i)),
-        100
-      )
-    },
-    { name: "among writers of one key", calls: burst((i) => map.set(0, i)) },
     { name: "if its server has no batches", setting: { state: () => ({}) } },
     {
       name: "if a batch could exceed maxRequestBytes",
@@ -464,16 +440,15 @@ describe("a call is sent unbatched", () => {
       { state: (heard) => (hasBatches ? heard : {}) }
     )
   })
-
-  it.each<Setting>([{}, { state: () => ({ batches: "all" }) }])("if it needs an audit record, with %o", (setting) =>
-    withClient(
-      function* ({ local, sent, use }) {
-        yield* use(sets)
-        const records = yield* local(Permissions.audit.values({ limit: 100 }))
-        expect(records.filter(({ collections }) => collections.includes("map"))).toHaveLength(count)
-        expect(batchesIn(sent)).toBe(setting.state === undefined ? 0 : 1)
-      },
-      { ...setting, server: { audit: true } }
-    )
-  )
 })
+
+it("with an audit log, each write of a batch has its record", () =>
+  withClient(
+    function* ({ local, sent, use }) {
+      yield* use(burst((i) => (i % 2 ? map.set(i, i) : map.setMany([[i, i]]))))
+      const records = yield* local(Permissions.audit.values({ limit: 100 }))
+      expect(records.filter(({ collections }) => collections.includes("map"))).toHaveLength(count)
+      expect(batchesIn(sent)).toBe(1)
+    },
+    { server: { audit: true } }
+  ))

@@ -195,7 +195,7 @@ it("a typed client has a span for each call and stream, and neither side records
   }).pipe(Effect.provide(served((url) => Client.layer(api, url))), traced, run)
 })
 
-it.each([true, false])("with traces: %s, a server names the span of a batch after its operation", (traces) => {
+it.each([true, false])("with traces: %s, a server gives a batch a span, and each of its calls", (traces) => {
   const { spans, traced } = recording()
   return Effect.gen(function* () {
     const { port } = yield* traced(serveApi(api, MemoryBackend.make(), { traces }))
@@ -205,6 +205,6 @@ it.each([true, false])("with traces: %s, a server names the span of a batch afte
       .filter(({ kind, name }) => kind === "server" && (name === "stock.set" || name === "batch"))
       .map(attributesOf)
     const single = { "rpc.system.name": "effect_rpc", "rpc.method": "stock.set" }
-    expect(ofSets).toEqual(traces ? [single, single, single, single, { ...single, "weft.batch.size": 8 }] : [])
+    expect(ofSets).toEqual(traces ? Array(12).fill(single).toSpliced(4, 0, { ...single, "weft.batch.size": 8 }) : [])
   }).pipe(Effect.scoped, run)
 })

@@ -5,9 +5,10 @@
 import { Effect, Option } from "effect"
 import { Prng } from "@weft/domain/testing/Prng"
 import type { Remote } from "../../../src/Collections.ts"
+import { callsOfEveryKind, spareTakes } from "./everyKind.ts"
 import { layouts, remote } from "./shop.ts"
 
-const { deposit, log, mails, news, orders, prices, secrets, tags, users, visits } = remote
+const { deposit, locks, log, mails, news, note, orders, price, prices, secrets, tags, users, visits } = remote
 
 export interface Step {
   readonly name: string
@@ -16,6 +17,8 @@ export interface Step {
   readonly pauseMillis: number
   /** Whether the call runs under a lock that its client has lost without noticing. */
   readonly hasLostLock: boolean
+  /** Set for a take of spare items: after how long it is interrupted. */
+  readonly interruptMillis?: number
 }
 
 export const maxValueBytes = 20_000
@@ -39,14 +42,20 @@ const addJob = (draw: Draw, options: Parameters<typeof mails.submit>[1]) =>
   Effect.map(mails.submit([draw.n, draw.padding], options), ({ outcome }) => outcome)
 const hiddenChild = [{ queue: "hidden", id: "a" }]
 
-/** The operations that have batches, by their collection. */
+/** Operations that come in long runs, and some of whose calls fail, by their collection. */
 const batched = {
   users: {
     set: (draw) => users.set(draw.prng.chance(0.05) ? earlier(draw) : draw.n, user(draw)),
     compareAndSet: (draw) => users.compareAndSet(draw.prng.chance(0.1) ? earlier(draw) : draw.n, "empty", user(draw))
   },
   log: { append: ({ n }) => log.append(n) },
-  prices: { get: ({ n }) => prices.get(n % 12) },
+  prices: {
+    get: ({ n }) => prices.get(n % 12),
+    query: ({ n }) => price({ key: n % 12 }),
+    note: ({ n }) => note({ n }),
+    // Some of these wait for each other.
+    lock: ({ n, prng }) => locks.write(`/shared/${prng.chance(0.1) ? 0 : n}`).withLock(Effect.succeed(n))
+  },
   secrets: { set: ({ n }) => secrets.set(n, n) },
   tags: { add: ({ n }) => tags.add(n), remove: (draw) => tags.remove(earlier(draw)) },
   // The store refuses an overflow only at the commit.
@@ -64,8 +73,8 @@ const batched = {
 
 type Collection = keyof typeof batched
 
-/** Calls that always go alone, and that come between the batched calls of their collection. */
-const unbatched: Partial<Record<Collection, Record<string, Kind>>> = {
+/** Calls that come between those of their collection. */
+const between: Partial<Record<Collection, Record<string, Kind>>> = {
   users: {
     // No key is in its range, so it gives `None` whether or not it is interrupted.
     interruptedTake: ({ prng }) =>
@@ -83,7 +92,7 @@ const unbatched: Partial<Record<Collection, Record<string, Kind>>> = {
   }
 }
 
-const drawSteps = (prng: Prng): Array<Step> => {
+const drawSteps = (prng: Prng, hasFaults: boolean): Array<Step> => {
   const names = Object.keys(batched) as Array<Collection>
   const collections = [prng.pick<Collection>(["users", "users", "mails"]), ...prng.shuffle(names)].slice(
     0,
@@ -96,12 +105,12 @@ const drawSteps = (prng: Prng): Array<Step> => {
     prng.pick([0, 2, 10]) / count,
     prng.pick([0, 0.02, 0.2])
   ]
-  const lostLocks = prng.pick([0, 0, 3])
+  const lostLocks = hasFaults ? 0 : prng.pick([0, 3])
   const steps: Array<Step> = []
   while (steps.length < count) {
     const collection = prng.pick(collections)
     const usual = prng.pick(Object.entries<Kind>(batched[collection]))
-    const others = Object.entries(unbatched[collection] ?? {})
+    const others = Object.entries(between[collection] ?? {})
     for (let left = prng.pick([8, 30, 250]); left > 0 && steps.length < count; left--) {
       const [name, kind] = others.length > 0 && prng.chance(aloneShare) ? prng.pick(others) : usual
       const call = kind({ n: steps.length, prng, isBad: prng.chance(badShare), padding })
@@ -111,6 +120,23 @@ const drawSteps = (prng: Prng): Array<Step> => {
         pauseMillis: prng.chance(pauseShare) ? prng.pick([1, 10, 60]) : 0,
         hasLostLock: kind === usual[1] && collection !== "prices" && prng.chance(lostLocks / count)
       })
+    }
+  }
+  return steps
+}
+
+/** Runs of calls of one member, each of a few of its operations. */
+const drawMixedSteps = (prng: Prng): Array<Step> => {
+  const [count, interruptShare] = [prng.pick([100, 250]), prng.pick([0, 0.05, 0.3])]
+  const steps: Array<Step> = []
+  while (steps.length < count) {
+    const rows = prng.shuffle([...prng.pick(callsOfEveryKind)]).slice(0, prng.pick([1, 2, 3, 20]))
+    const spare = rows[0]!.tag.startsWith("space") ? spareTakes[1]! : spareTakes[0]!
+    for (let left = prng.pick([12, 30, 70]); left > 0; left--) {
+      const { draw, tag } = prng.pick(rows)
+      const common = { pauseMillis: prng.chance(0.02) ? prng.pick([1, 10]) : 0, hasLostLock: false }
+      if (!prng.chance(interruptShare)) steps.push({ ...common, name: tag, call: draw(steps.length, prng) })
+      else steps.push({ ...common, name: "spare", call: spare, interruptMillis: prng.pick([0, 1, 4, 30, 60, 1e6]) })
     }
   }
   return steps
@@ -126,6 +152,10 @@ export const drawPlan = (seed: number) => {
     [25, 50],
     [200, 2]
   ])
+  const isMixed = seed % 3 !== 0
+  const maxCalls = isMixed ? undefined : prng.pick([undefined, undefined, undefined, undefined, 20, 70])
+  const roundTripMillis = 2 * linkMillis + (storeMillis ?? 0) + 4
+  const faultCount = maxCalls === undefined ? prng.pick([0, 0, 1, 3]) : 0
   return {
     setting: {
       seed,
@@ -133,17 +163,23 @@ export const drawPlan = (seed: number) => {
       linkMillis,
       storeMillis,
       hasNoCache: prng.chance(0.3),
-      layout: prng.pick(Object.keys(layouts) as Array<keyof typeof layouts>),
+      // Two servers would have different partitions in memory.
+      layout: faultCount > 0 ? ("plain" as const) : prng.pick(Object.keys(layouts) as Array<keyof typeof layouts>),
       isRestricted: prng.chance(0.4),
       hasLiveQuery: prng.chance(0.3),
       /** A low limit makes the store refuse a large batch, and none of its calls. */
       requestWrites: prng.pick([100_000, 100_000, 100_000, 60]),
       /** If set, the server refuses some calls as overloaded. */
-      maxCalls: prng.pick([undefined, undefined, undefined, undefined, 20, 70]),
+      maxCalls,
+      /** `cut` loses the replies in flight. After `failover`, the first server can't be reached, but still commits. */
+      faults: Array.from({ length: faultCount }, (_, i) => ({
+        kind: i === 0 && prng.chance(0.5) ? "failover" : "cut",
+        afterMillis: prng.between(1, 3 * roundTripMillis)
+      })),
       /** How many calls the client has open at most. */
       concurrency: prng.pick([16, 100, 1000, 1000])
     },
-    steps: drawSteps(prng)
+    steps: isMixed ? drawMixedSteps(prng) : drawSteps(prng, faultCount > 0)
   }
 }
 

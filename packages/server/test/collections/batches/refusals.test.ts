@@ -33,6 +33,7 @@ const usual: Plan["setting"] = {
   hasLiveQuery: false,
   requestWrites: 100_000,
   maxCalls: undefined,
+  faults: [],
   concurrency: 300
 }
 

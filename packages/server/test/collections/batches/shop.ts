@@ -6,6 +6,7 @@ import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
 import * as Collections from "../../../src/Collections.ts"
 import * as ServerFunction from "../../../src/ServerFunction.ts"
 import * as ServerQuery from "../../../src/ServerQuery.ts"
+import { everyKind } from "./everyKind.ts"
 
 const { Int } = Schema
 const local = { partitionBy: "local" } as const
@@ -27,12 +28,15 @@ const users = DMap.indexed("users", {
   ...local
 })
 const log = DList.make("log", { value: Int, ...local })
+/** No call changes it, so reads have one right result. */
+const prices = DMap.make("prices", { key: Int, value: Int, ...local })
+const notes = DCounter.byKey("notes", { key: Int, ...local })
 
 export const api = {
+  ...everyKind,
   users,
   log,
-  /** No call changes it, so reads have one right result. */
-  prices: DMap.make("prices", { key: Int, value: Int, ...local }),
+  prices,
   /** A restricted user may not write it. */
   secrets: DMap.make("secrets", { key: Int, value: Int, ...local }),
   tags: DSet.make("tags", { value: Int, ...local }),
@@ -42,6 +46,24 @@ export const api = {
   mails: DJobs.make("mails", { value: Schema.Tuple([Int, Schema.String]) }),
   locks: Lock.make("locks"),
   logLength: ServerQuery.make("logLength", { payload: {}, success: Int, run: () => log.size }),
+  /** Fails for 11, and is slow for 10. */
+  price: ServerQuery.make("price", {
+    payload: { key: Int },
+    success: Int,
+    error: Schema.Literal("unknown"),
+    run: ({ key }) =>
+      Effect.andThen(
+        key === 10 ? Effect.sleep(30) : Effect.void,
+        Effect.flatMap(prices.get(key % 10), (found) => (key === 11 ? Effect.fail("unknown" as const) : Effect.succeed(Option.getOrThrow(found))))
+      )
+  }),
+  /** Its calls have no order, so each adds to its own counter. Some are slow. */
+  note: ServerFunction.make("note", {
+    payload: { n: Int },
+    success: Int,
+    ordered: false,
+    run: ({ n }) => Effect.andThen(n % 23 === 7 ? Effect.sleep(30) : Effect.void, notes.addAndGet(n, 1))
+  }),
   deposit: ServerFunction.make("deposit", {
     payload: { account: Int },
     success: Schema.Void,
@@ -54,9 +76,9 @@ export const remote = Collections.remote(api)
 
 export const permissions = {
   read: ["prices", "secrets"],
-  write: ["users", "log", "tags", "visits", "orders", "news", "mails"],
+  write: ["users", "log", "tags", "visits", "orders", "news", "mails", ...Object.keys(everyKind)],
   locks: [{ tree: "locks", path: "/" }],
-  functions: ["logLength", "deposit"]
+  functions: ["logLength", "price", "deposit", "note"]
 }
 
 const jobsIn = (state: "waiting" | "delayed" | "blocked") =>
@@ -65,6 +87,7 @@ const jobsIn = (state: "waiting" | "delayed" | "blocked") =>
 export const contents = Effect.all({
   users: Effect.map(users.entries(), (all) => all.map(([key, { address }]) => [key, address])),
   log: log.values(),
+  notes: notes.entries(),
   secrets: api.secrets.entries(),
   tags: api.tags.values(),
   visits: api.visits.entries(),
