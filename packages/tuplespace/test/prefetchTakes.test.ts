@@ -17,6 +17,7 @@ const kindOf = (n: number) => `kind ${n % 4}`
 
 const templatesOf = {
   "one template": () => [any, any],
+  "four templates": (n: number) => [kindOf(n), any],
   "a template each": (n: number) => [kindOf(n), n],
   "two indexes": (n: number) => (n % 2 === 0 ? [kindOf(n), n] : [any, n])
 }

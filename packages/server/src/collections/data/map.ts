@@ -148,10 +148,14 @@ const mapTable = <K, V>(h: DMap<K, V, any>, k: Wire<K>, v: Wire<V>) => {
     removeFirst: removeFirstCall(k, h, h),
     ...rangeReadsTable(h, k, k, v),
     takeFirst: readFirst(
-      // The casts are safe, because both operations check the bounds.
-      rpc("take", range, Schema.Option(entry), (p) => h.takeFirst(p.range as {}), {
-        prefetch: (p, limit) => h.keys({ ...(p.range as {}), limit })
-      }),
+      // The cast is safe, because the operation checks the bounds.
+      rpc(
+        "take",
+        range,
+        Schema.Option(entry),
+        (p) => h.takeFirst(p.range as {}),
+        Fields.takingFirst((first) => h.keys(first))
+      ),
       (taken) => Option.toArray(taken).flatMap(([key, value]) => [[["key"], key] as const, ...oneValue(value)])
     ),
     size: rpc("read", {}, Schema.Int, () => h.size, pointRead),

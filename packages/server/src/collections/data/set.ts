@@ -8,7 +8,7 @@ import { boundFields, unlessUndefined, withAllItems } from "@weft/domain/interna
 import type { Remote } from "../../client/Remote.ts"
 import { changeOf, followedOf, omittable, rangeOf, timeToLive, wire, type Wire } from "../../protocol/Wire.ts"
 import { changesFeed, withoutStart } from "../changes.ts"
-import { fromStart, limitField, optionsOf, requeueCall } from "../fields.ts"
+import { fromStart, limitField, optionsOf, requeueCall, takingFirst } from "../fields.ts"
 import { type Stub, collectionKind, feed, type KindTypes, pointRead, rpc, type Types } from "../Kind.ts"
 import { clearOf, clearTable } from "./clear.ts"
 import { sendItems } from "../writes/largeCalls.ts"
@@ -28,10 +28,14 @@ const setTable = <A>(h: DSet<A, any>, value: Wire<A>) => {
     values: rpc("read", range, Schema.Array(value), (p) => h.values(p.range)),
     first: rpc("read", range, Schema.Option(value), (p) => h.first(p.range)),
     takeFirst: readFirst(
-      // The casts are safe, because both operations check the bounds.
-      rpc("take", range, Schema.Option(value), (p) => h.takeFirst(p.range as {}), {
-        prefetch: (p, limit) => h.values({ ...(p.range as {}), limit })
-      }),
+      // The cast is safe, because the operation checks the bounds.
+      rpc(
+        "take",
+        range,
+        Schema.Option(value),
+        (p) => h.takeFirst(p.range as {}),
+        takingFirst((first) => h.values(first))
+      ),
       (taken) => Option.toArray(taken).map((key) => [["key"], key])
     ),
     size: rpc("read", {}, Schema.Int, () => h.size, pointRead),

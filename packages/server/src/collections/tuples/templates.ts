@@ -103,7 +103,7 @@ export const templatesOf = (
       fields: F,
       success: S,
       run: NoInfer<Run<Schema.Struct.Type<F>, S["Type"]>>,
-      options?: Pick<Call<any, any, any>, "permission" | "runs" | "writesTo">
+      options?: Pick<Call<any, any, any>, "permission" | "prefetch" | "runs" | "writesTo">
     ): NoInfer<Call<Schema.Struct.Type<F> & WithTemplate, S["Type"], never>> => ({
       mode,
       payload: { ...templateField, ...fields },

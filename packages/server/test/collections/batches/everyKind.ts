@@ -274,7 +274,9 @@ export const recordChanges = Effect.gen(function* () {
   const seen: Array<string> = []
   for (const [name, stream] of Object.entries(streams)) {
     const note = (change: object) => Effect.sync(() => seen.push(`${name} ${withoutCommit(change)}`))
-    yield* Effect.forkScoped(Stream.runForEach(yield* Changes.listen(stream as Stream.Stream<object, never, any>), note))
+    yield* Effect.forkScoped(
+      Stream.runForEach(yield* Changes.listen(stream as Stream.Stream<object, never, any>), note)
+    )
   }
   return () => seen.toSorted().map((text, index, all) => `${text} #${index - all.indexOf(text) + 1}`)
 })

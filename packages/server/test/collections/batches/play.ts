@@ -12,7 +12,14 @@ import * as Live from "../../../src/Live.ts"
 import * as Permissions from "../../../src/Permissions.ts"
 import { tokenOf } from "../../client/simulation/Cluster.ts"
 import { type SimulatedApi, withApi } from "../../support/simulatedApi.ts"
-import { contentsOfEveryKind, everyKind, fillEveryKind, recordChanges, spareItems, spareItemsLeft } from "./everyKind.ts"
+import {
+  contentsOfEveryKind,
+  everyKind,
+  fillEveryKind,
+  recordChanges,
+  spareItems,
+  spareItemsLeft
+} from "./everyKind.ts"
 import { maxValueBytes, type Plan, type Step } from "./plan.ts"
 import { api, contents, layouts, permissions, remote } from "./shop.ts"
 
@@ -49,7 +56,9 @@ const run = ({ setting, steps }: Plan, hasBatches: boolean) =>
     function* ({ connect, network, serve, sim }) {
       const direct = Effect.provideService(Store, yield* serve("server", setting.storeMillis))
       if (setting.faults.length > 0) yield* serve("other", setting.storeMillis)
-      const client = yield* connect(setting.faults.length > 0 ? ["server", "other"] : "server", { timeout: "10 minutes" })
+      const client = yield* connect(setting.faults.length > 0 ? ["server", "other"] : "server", {
+        timeout: "10 minutes"
+      })
       const isMixed = steps.some(({ name }) => name.split(".")[0]! in everyKind)
       if (isMixed) yield* direct(fillEveryKind)
       const changes = isMixed ? yield* direct(recordChanges) : () => []
@@ -76,7 +85,8 @@ const run = ({ setting, steps }: Plan, hasBatches: boolean) =>
         yield* slots.take(1)
         const fiber = yield* starts[index]!
         fiber.addObserver(() => Effect.runSync(slots.release(1)))
-        if (interruptMillis !== undefined) yield* Effect.forkChild(Effect.delay(Fiber.interrupt(fiber), interruptMillis))
+        if (interruptMillis !== undefined)
+          yield* Effect.forkChild(Effect.delay(Fiber.interrupt(fiber), interruptMillis))
         fibers.push(fiber)
       }
       const outcomes = (yield* Fiber.awaitAll(fibers)).map(outcomeOf)
@@ -138,7 +148,11 @@ export const play = async (plan: Plan) => {
   }
   // Each spare item has reached one caller, or is still there.
   if (batched.spareLeft !== undefined)
-    compare("the spare items", [...taken, ...batched.spareLeft].toSorted(), spareItems.flatMap((n) => [n, -n]).toSorted())
+    compare(
+      "the spare items",
+      [...taken, ...batched.spareLeft].toSorted(),
+      spareItems.flatMap((n) => [n, -n]).toSorted()
+    )
   const [some, others] = [new Set(batched.changes), new Set(alone.changes)]
   compare("the changes", [...some.difference(others)].slice(0, 3), [...others.difference(some)].slice(0, 3))
   for (const [name, found] of Object.entries(batched.data)) compare(name, found, Reflect.get(alone.data, name))
@@ -148,7 +162,11 @@ export const play = async (plan: Plan) => {
   if (data.log.length > 0 && shown !== undefined) compare("the live query", shown, Exit.succeed(data.log.length))
   // The simulated network adds up to 3 ms in each direction.
   const roundTripMillis = 2 * (setting.linkMillis + 3) + (setting.storeMillis ?? 0)
-  if (setting.maxCalls === undefined && setting.faults.length === 0 && batched.millis > 2 * alone.millis + spareRoundTrips * roundTripMillis)
+  if (
+    setting.maxCalls === undefined &&
+    setting.faults.length === 0 &&
+    batched.millis > 2 * alone.millis + spareRoundTrips * roundTripMillis
+  )
     violations.push(`batches took ${Math.round(batched.millis)} ms, and single calls ${Math.round(alone.millis)} ms`)
   return { ...batched, aloneMillis: alone.millis, violations }
 }

@@ -21,7 +21,8 @@ const first = chooseSeed()
 const mustOccur = ["Denied", "InvalidInput", "LimitExceeded", "LockError", "NotUnique", "Overloaded"]
 
 /** Only workers and the client itself make these calls, under a lease or a lock. Other simulations have them. */
-const ofWorkers = /\.(requeue|end|receive|release|done|record|failed|complete|progress|postpone|recheck|check|\w*heckpoint|noteDeaths)$/
+const ofWorkers =
+  /\.(requeue|end|receive|release|done|record|failed|complete|progress|postpone|recheck|check|\w*heckpoint|noteDeaths)$/
 
 it("plans draw from each operation of a collection that can share a request", () => {
   const kindOf = (tag: string) => tag.replace("fixed ", "").replace(/^(ring|spare)/, "queue")

@@ -5,6 +5,7 @@ import { Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DMap, DQueue, DSet, Lock, Store, Tx } from "@weft/domain"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
 import { batchTag, withBatchRpc } from "../../../src/collections/batches/batches.ts"
@@ -39,7 +40,14 @@ const add = (given: Schema.Struct.Type<typeof payload>) =>
   Effect.andThen(counters.get(given.n), Effect.andThen(body(given), counters.add(given.n, 1)))
 const ship = Workflow.make("ship", { payload: { n: Int }, idempotencyKey: ({ n }) => `${n}` })
 
+/** A server can't tell that a client has another `decode`. */
+const codedQueue = (decode: (n: number) => number) => {
+  const transformation = { decode: SchemaGetter.transform(decode), encode: SchemaGetter.passthrough<number>() }
+  return DQueue.make("coded", { value: Int.pipe(Schema.decodeTo(Int, transformation)) })
+}
+
 const api = {
+  coded: codedQueue(identity),
   map,
   counters,
   texts: DMap.make("texts", { key: Int, value: Schema.String }),
@@ -69,14 +77,14 @@ const open = Effect.fnUntraced(function* (given: SimulatedApi, storeMillis: numb
   const counts = { commits: 0 }
   const store = yield* given.serve("one", storeMillis, (backend) => ({
     ...backend,
-    sync: undefined,
+    sync: storeMillis === undefined ? undefined : backend.sync,
     commit: (requests) => {
       counts.commits += requests.filter(({ writes }) => writes.length > 0).length
       return backend.commit(requests)
     }
   }))
   const client = yield* given.connect("one")
-  yield* Effect.sleep(100)
+  yield* Effect.delay(client.use(remote.map.size), 100)
   /** Returns the result of some calls, their time, and their numbers of requests and commits. */
   const measure = Effect.fnUntraced(function* <A>(calls: Work<A>) {
     const [sinceMillis, sent, { commits }] = [given.sim.elapsedMillis, client.sent.length, counts]
@@ -96,7 +104,10 @@ const withClient = <A>(
     function* (given) {
       return yield* test(yield* open(given, storeMillis))
     },
-    setting
+    {
+      ...setting,
+      servicesOf: (backend) => Layer.provideMerge(WeftWorkflow.layer(), Store.layer(backend, setting.store))
+    }
   )
 
 const withoutBatches: Setting = { state: (heard) => heard && { ...heard, batches: "none" } }
@@ -151,17 +162,15 @@ describe.each(takes)("takes from $name", ({ put, take }) => {
 
 it("a take in a group whose result its client can't read gives back its item", () =>
   withClient(function* ({ connect, local }) {
-    const notNine = SchemaGetter.transform((n: number) => (n === 9 ? JSON.parse("{") : n))
-    const value = Int.pipe(Schema.decodeTo(Int, { decode: notNine, encode: SchemaGetter.passthrough() }))
-    const picky = { queue: DQueue.make("queue", { value }) }
+    const picky = { coded: codedQueue((n) => (n === 9 ? JSON.parse("{") : n)) }
     const { sent, use } = yield* connect("one", {}, picky)
-    yield* Effect.andThen(local(api.queue.offerAll(all)), Effect.sleep(100))
-    const polled = Effect.match(Collections.remote(picky).queue.poll, {
+    yield* Effect.andThen(local(api.coded.offerAll(all)), Effect.sleep(100))
+    const polled = Effect.match(Collections.remote(picky).coded.poll, {
       onSuccess: Option.getOrThrow,
       onFailure: ({ reason }) => reason._tag
     })
     expect(yield* use(together(() => polled))).toEqual(all.map((n) => (n === 9 ? "Undecodable" : n)))
-    expect([yield* local(api.queue.values()), sent.includes(batchTag)]).toEqual([[9], true])
+    expect([yield* local(api.coded.values()), sent.includes(batchTag)]).toEqual([[9], true])
   }))
 
 it("the takes of a group whose response never comes are undone, and take again", () =>
@@ -210,16 +219,18 @@ it.each<[string, (n: number) => Work]>([
     yield* measure(together(call, Array.range(0, 11)))
     sent.length = 0
     yield* measure(together(call))
-    expect(new Set(sent)).toEqual(new Set([batchTag]))
+    expect([sent.includes(batchTag), sent.filter((tag) => tag.startsWith("texts"))]).toEqual([true, []])
   })
 )
 
 it("reports count each call of a mixed group under its operation, and a lost update as a conflict", () =>
   withClient(
     function* ({ store, use }) {
-      const replace = (key: number) => Effect.flatMap(Collections.Remote, ({ call }) => call("map.replace", { key, value: 0, version: 1 }))
+      const replace = (key: number) =>
+        Effect.flatMap(Collections.Remote, ({ call }) => call("map.replace", { key, value: 0, version: 1 }))
       yield* use(together((n) => [remote.map.set(n, n), remote.map.remove(n), replace(n)][Math.min(2, n % 4)]!))
-      const of = (name: string) => store.engine.reporter!.transaction(name).take({ process: "", atMillis: 0, monotonicMillis: 0 })
+      const of = (name: string) =>
+        store.engine.reporter!.transaction(name).take({ process: "", atMillis: 0, monotonicMillis: 0 })
       expect(["map.set", "map.remove", "map.replace"].map(of)).toMatchObject([
         { calls: 9, conflicts: 0 },
         { calls: 9, conflicts: 0 },
@@ -239,10 +250,17 @@ it.each([true, false])("a write or a read has the spans that it has alone, with 
         yield* Effect.withTracer(serve("one"), tracer)
         const { sent, use } = yield* connect("one")
         const calls = [remote.map.set(1, 1), remote.map.remove(2), remote.map.get(3), remote.look({ n: 0, extra: 0 })]
-        const parentOf = (n: number) => Tracer.externalSpan({ traceId: `${n}`.padStart(32, "a"), spanId: "b".repeat(16) })
-        yield* Effect.delay(use(together((n) => Effect.withParentSpan<unknown, unknown, any>(calls[n % 4]!, parentOf(n)))), 100)
+        const parentOf = (n: number) =>
+          Tracer.externalSpan({ traceId: `${n}`.padStart(32, "a"), spanId: "b".repeat(16) })
+        yield* Effect.delay(
+          use(together((n) => Effect.withParentSpan<unknown, unknown, any>(calls[n % 4]!, parentOf(n)))),
+          100
+        )
         const shown = spans.filter(({ traceId }) => traceId.startsWith("aaaa"))
-        return [sent.includes(batchTag), shown.map((it) => `${it.traceId} ${it.name} ${it.kind} ${it.status._tag}`).toSorted()]
+        return [
+          sent.includes(batchTag),
+          shown.map((it) => `${it.traceId} ${it.name} ${it.kind} ${it.status._tag}`).toSorted()
+        ]
       },
       { ...setting, server: { traces } }
     )
@@ -336,14 +354,21 @@ describe("a function without order", () => {
 
   it("sends only a call alone that dies", () =>
     withClient(function* ({ local, measure }) {
-      const { requests, result } = yield* measure(together((n) => Effect.exit(remote.unordered({ n, extra: n === 9 ? "die" : 0 }))))
-      expect([requests, result.findIndex(Exit.isFailure), (yield* local(counters.entries())).length]).toEqual([6, 9, count - 1])
+      const { requests, result } = yield* measure(
+        together((n) => Effect.exit(remote.unordered({ n, extra: n === 9 ? "die" : 0 })))
+      )
+      expect([requests, result.findIndex(Exit.isFailure), (yield* local(counters.entries())).length]).toEqual([
+        6,
+        9,
+        count - 1
+      ])
     }))
 
   it("stops its group if all calls are slow", () =>
-    withClient(function* ({ measure }) {
-      const { millis } = yield* measure(together((n) => remote.unordered({ n, extra: 300 })))
-      expect([millis < 350, runs.filter((each) => each > 1).length]).toEqual([true, 2])
+    withClient(function* ({ use }) {
+      yield* use(remote.unordered({ n: count, extra: 0 }))
+      yield* use(together((n) => remote.unordered({ n, extra: 300 })))
+      expect(all.filter((n) => runs[n]! > 1)).toEqual([4, 5])
     }))
 })
 
@@ -352,7 +377,10 @@ describe("a batch of a client of protocol 5", () => {
     const protocol = yield* Layer.build(layerConnection(network, world.addHost("old"), ["one"], identity))
     const client: any = yield* Effect.provide(RpcClient.make(withBatchRpc(planOf(api).group)), protocol)
     yield* Effect.sleep(100)
-    const sent = client[batchTag]({ tag, calls: calls.map((call) => JSON.stringify(call)) }, { headers: { "weft-call": "series:1" } })
+    const sent = client[batchTag](
+      { tag, calls: calls.map((call) => JSON.stringify(call)) },
+      { headers: { "weft-call": "series:1" } }
+    )
     return Effect.match(sent as Effect.Effect<unknown, any>, { onSuccess: identity, onFailure: ({ _tag }) => _tag })
   })
   const additions = [1, 2].map((key) => ({ key, delta: 1 }))

@@ -54,7 +54,9 @@ export const api = {
     run: ({ key }) =>
       Effect.andThen(
         key === 10 ? Effect.sleep(30) : Effect.void,
-        Effect.flatMap(prices.get(key % 10), (found) => (key === 11 ? Effect.fail("unknown" as const) : Effect.succeed(Option.getOrThrow(found))))
+        Effect.flatMap(prices.get(key % 10), (found) =>
+          key === 11 ? Effect.fail("unknown" as const) : Effect.succeed(Option.getOrThrow(found))
+        )
       )
   }),
   /** Its calls have no order, so each adds to its own counter. Some are slow. */

@@ -14,7 +14,7 @@ import {
   sharesContent
 } from "@weft/domain/internal"
 import { typedErrorWithoutSecrets } from "@weft/domain/internal/client"
-import { type BatchPayload, batchRefused, sharingOf } from "../../../collections/batches/batches.ts"
+import { absent, type BatchPayload, batchRefused, sharingOf } from "../../../collections/batches/batches.ts"
 import type { Call, Member } from "../../../collections/Kind.ts"
 import type { CallId } from "../../../protocol/calls/callId.ts"
 import { writes } from "../../../protocol/calls/Mode.ts"
@@ -53,8 +53,11 @@ export interface GroupCalls {
   readonly oncePerKey?:
     | ((payload: unknown, next: AnyEffect<Outcome<unknown>>) => AnyEffect<Outcome<unknown>>)
     | undefined
-  /** If a call repeats a take from the index `from` on, it begins only in its turn. Returns what must precede it then. */
-  beforeRepeatedTake?(index: number, from: number): AnyEffect<unknown> | undefined
+  /**
+   * Concurrent takes would find the same item, so each begins only in its turn. For a take, returns what must precede it
+   * then, in a subgroup that begins with the call `from`.
+   */
+  beforeTake?(index: number, from: number): AnyEffect<unknown> | undefined
   /** Returns what the branch of a call has taken, for a requeue. */
   takenBy?(branch: Attempt, index: number): string
   /** If the last run of a call has found that its client must try again, returns the data that has changed. */
@@ -128,7 +131,15 @@ export const callsOfCollection = (tag: string, member: Member) => {
     /** The last run of each call. */
     const runs: Array<MemberCall> = []
     const decode = (index: number) => own[index]?.decode(calls[index]!) ?? Effect.fail(batchRefused)
-    const takes = calls.map((text, i) => (own[i]?.operation.mode === "take" ? operations[i] + text : undefined))
+    const isTake = (index: number) => own[index]?.operation.mode === "take" && calls[index] !== absent
+    /** The payload of each take, by its operation and text. */
+    const decoded = new Map<string, unknown>()
+    const decodeTake = (index: number) => {
+      const key = operations[index]! + calls[index]!
+      return decoded.has(key)
+        ? Effect.succeed(decoded.get(key))
+        : Effect.mapEager(decode(index), (it) => decoded.getOrInsert(key, it))
+    }
     return {
       texts: calls,
       isFunction: false,
@@ -136,7 +147,7 @@ export const callsOfCollection = (tag: string, member: Member) => {
       timeoutMillis: Infinity,
       isSecret: hasSecrets,
       labelOf: (index) => own[index]?.label ?? tag,
-      decode,
+      decode: (index) => (isTake(index) ? decodeTake(index) : decode(index)),
       run: (payload, index) => {
         const call = (runs[index] = newCall())
         call.pipelined = request.pipelined
@@ -145,16 +156,16 @@ export const callsOfCollection = (tag: string, member: Member) => {
       },
       encode: (outcome, index) => own[index]!.encode(outcome),
       dependsOn: sharesContent,
-      beforeRepeatedTake: (index, from) => {
-        const take = takes[index]
-        const first = take === undefined ? index : takes.indexOf(take, from)
-        if (first === index) return undefined
+      beforeTake: (index, from) => {
+        if (!isTake(index)) return undefined
         const { prefetch } = own[index]!.operation
-        if (prefetch === undefined || takes.indexOf(take, first + 1) < index) return Effect.void
-        const count = takes.slice(first).filter((each) => each === take).length
-        return Effect.flatMapEager(decode(index), (payload) => prefetch(payload, count, newCall()))
+        if (prefetch === undefined || own.some((row, i) => i >= from && i < index && row === own[index] && isTake(i)))
+          return Effect.void
+        const indexes = own.flatMap((row, i) => (i >= index && row === own[index] && isTake(i) ? i : []))
+        // A take that can't be prefetched fails by itself.
+        return Effect.ignore(Effect.flatMap(Effect.forEach(indexes, decodeTake), (all) => prefetch(all, newCall())))
       },
-      takenBy: (branch, index) => (takes[index] === undefined ? "" : (runs[index]!.taken ?? takenTextOf(branch))),
+      takenBy: (branch, index) => (isTake(index) ? (runs[index]!.taken ?? takenTextOf(branch)) : ""),
       missOf: (index) => runs[index]?.miss
     }
   }

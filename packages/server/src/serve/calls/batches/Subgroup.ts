@@ -179,6 +179,7 @@ export class Subgroup {
       if (fiber.pollUnsafe() !== undefined) continue
       fiber.addObserver(() => {
         if (index < fibers.length - 1) return void (results.length === size && Deferred.doneUnsafe(done, Exit.void))
+        if (index === this.slowIndex) return
         this.overlaps = true
         this.beginCalls()
       })
@@ -244,10 +245,8 @@ export class Subgroup {
     const joined = Effect.withFiber((fiber) => {
       this.fibers[index] = fiber
       if (calls.texts[from + index] === absent) return Effect.map(this.turn(index), () => this.add(index, absent))
-      // Equal takes would all find the same item. And bodies that pause and share a key would all run again in each
-      // subgroup.
-      const first =
-        calls.beforeRepeatedTake?.(from + index, from) ?? (group.wastedRuns > calls.texts.length && Effect.void)
+      // Bodies that pause and share a key would all run again in each subgroup, so they begin in their turn, too.
+      const first = calls.beforeTake?.(from + index, from) ?? (group.wastedRuns > calls.texts.length && Effect.void)
       return first ? Effect.flatMapEager(this.turn(index), () => Effect.flatMapEager(first, begin)) : begin()
     })
     const next = () => {
