@@ -2,6 +2,7 @@
  * The calls of a group (`runGroup.ts`): how each is decoded and run, and with which others it may commit. That differs
  * between functions, which run code of the application, and collections, whose operations wait only for the store.
  */
+import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type * as Fiber from "effect/Fiber"
 import {
@@ -126,11 +127,13 @@ export const callsOfCollection = (tag: string, member: Member) => {
       operation: refusingDisputedNulls(member, operation)
     }))
   }
-  return ({ newCall, payload: { calls, operations = [] }, request }: Received): GroupCalls => {
+  return ({ fiber, newCall, payload: { calls, operations = [] }, request }: Received): GroupCalls => {
     const own = calls.map((_, index) => rowOf(operations[index] ?? ""))
     /** The last run of each call. */
     const runs: Array<MemberCall> = []
     const decode = (index: number) => own[index]?.decode(calls[index]!) ?? Effect.fail(batchRefused)
+    // On a store of this host, a prefetch costs more than it saves.
+    const isDistant = Context.getUnsafe(fiber.context, member.store!).capabilities.reach === "network"
     const isTake = (index: number) => own[index]?.operation.mode === "take" && calls[index] !== absent
     /** The payload of each take, by its operation and text. */
     const decoded = new Map<string, unknown>()
@@ -158,7 +161,7 @@ export const callsOfCollection = (tag: string, member: Member) => {
       dependsOn: sharesContent,
       beforeTake: (index, from) => {
         if (!isTake(index)) return undefined
-        const { prefetch } = own[index]!.operation
+        const prefetch = isDistant ? own[index]!.operation.prefetch : undefined
         if (prefetch === undefined || own.some((row, i) => i >= from && i < index && row === own[index] && isTake(i)))
           return Effect.void
         const indexes = own.flatMap((row, i) => (i >= index && row === own[index] && isTake(i) ? i : []))
