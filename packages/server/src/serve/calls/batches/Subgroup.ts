@@ -9,8 +9,8 @@
  * That call begins the next subgroup. If it can't even be the first of a subgroup, or is slow, it must go alone. The
  * group then stops there, or *skips* it if its calls need no order.
  *
- * The first function that pauses is a *probe*: the later calls begin only when it has ended. So if a function is slow,
- * only one of its bodies runs in vain.
+ * The first function that pauses for anything but a distant store is a *probe*: the later calls begin only when it has
+ * ended. So if a function is slow, only one of its bodies runs in vain. After a slow call, any pause begins a probe.
  *
  * A body may wait uninterruptibly. The subgroup then ends without it. Its branch is aborted, as after a conflict, so it
  * can't use the transaction any more.
@@ -171,6 +171,7 @@ export class Subgroup {
   /** Begins the next calls, up to a probe. */
   private beginCalls(): void {
     const { attempt, done, fibers, group, results, size } = this
+    const isDistant = attempt.engine.backend.capabilities.reach === "network"
     while (fibers.length < size && !Deferred.isDoneUnsafe(done)) {
       const index = fibers.length
       if (index === results.length && this.isFull) return void Deferred.doneUnsafe(done, Exit.void)
@@ -183,8 +184,8 @@ export class Subgroup {
         this.overlaps = true
         this.beginCalls()
       })
-      const mayBeSlow = group.history.wasSlow || !(isAtStore(fiber) || attempt.transaction.roundTrips > roundTrips)
-      this.overlaps ||= !group.calls.isFunction || !mayBeSlow
+      const isFetching = isDistant && attempt.transaction.roundTrips > roundTrips
+      this.overlaps ||= !group.calls.isFunction || (isFetching && !group.history.wasSlow)
       if (!this.overlaps) return
     }
     if (results.length === size) Deferred.doneUnsafe(done, Exit.void)
