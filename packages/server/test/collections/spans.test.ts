@@ -205,6 +205,7 @@ it.each([true, false])("with traces: %s, a server gives a batch a span, and each
       .filter(({ kind, name }) => kind === "server" && (name === "stock.set" || name === "batch"))
       .map(attributesOf)
     const single = { "rpc.system.name": "effect_rpc", "rpc.method": "stock.set" }
-    expect(ofSets).toEqual(traces ? Array(12).fill(single).toSpliced(4, 0, { ...single, "weft.batch.size": 8 }) : [])
+    const expected = Array.from({ length: 13 }, (_, i) => (i === 4 ? { ...single, "weft.batch.size": 8 } : single))
+    expect(ofSets).toEqual(traces ? expected : [])
   }).pipe(Effect.scoped, run)
 })

@@ -39,7 +39,9 @@ const [written, fixed] = [kindsNamed((kind) => kind), kindsNamed((kind) => `fixe
 export const spareItems = Array.range(1000, 1059)
 const spare = DQueue.make("spare", { value: Int, ...local })
 
-export const everyKind = { ...written, ...Record.mapKeys(fixed, (kind) => `fixed ${kind}` as const), spare }
+type Fixed = { [Kind in keyof typeof fixed as `fixed ${Kind}`]: (typeof fixed)[Kind] }
+
+export const everyKind = { ...written, ...(Record.mapKeys(fixed, (kind) => `fixed ${kind}`) as Fixed), spare }
 
 const remote = Collections.remote(everyKind)
 
@@ -163,7 +165,8 @@ const writes: Record<keyof typeof written, Record<string, Payload>> = {
   jobs: {
     add: ({ k, n }) => ({ id: `${k}`, value: n }),
     change: ({ k }) => ({ id: `${k}`, to: { priority: k } }),
-    repeat: ({ k }) => ({ id: `every ${k % 2}`, times: 86_400_000, value: k }),
+    // The event of a replaced schedule depends on whether a millisecond has passed.
+    repeat: ({ n }) => ({ id: `every ${n}`, times: 86_400_000, value: n }),
     cancel: job,
     remove: job,
     retry: job,
@@ -191,8 +194,13 @@ const fixedSpace = remote["fixed space"]
 
 const reads: Partial<typeof writes> = {
   map: {
-    ...{ get: key, has: key, getVersioned: key, getMany: ({ k }) => ({ keys: [k, 99] }) },
-    ...{ "get.value": ({ k }) => ({ key: -k }), ...rangeReads, ...sizes }
+    get: key,
+    has: key,
+    getVersioned: key,
+    getMany: ({ k }) => ({ keys: [k, 99] }),
+    "get.value": ({ k }) => ({ key: -k }),
+    ...rangeReads,
+    ...sizes
   },
   set: { has: value, values: range, first: range, ...sizes },
   counter: { get: none },
@@ -204,7 +212,11 @@ const reads: Partial<typeof writes> = {
   queue: { peek: none, values: none, isFull: none, delayed: none, deadLetters: none, ...sizes },
   topic: { subscriptions: none, values: ({ k }) => ({ limit: k + 1 }), deadLetters: named },
   jobs: {
-    ...{ controls: none, counts: none, schedules: none, get: job, failures: job },
+    controls: none,
+    counts: none,
+    schedules: none,
+    get: job,
+    failures: job,
     groupCounts: () => ({ group: "a" }),
     list: () => ({ filter: "waiting", limit: 2 }),
     oldestAgeMillis: () => Effect.map(remote["fixed jobs"].oldestAgeMillis, Number.isFinite),
@@ -249,8 +261,16 @@ export const spareItemsLeft = Effect.zipWith(spare.values(), written.space.readA
 const { bytes, counter, counters, doc, jobs, list, map, queue, ref, ring, set, space, topic } = written
 
 export const contentsOfEveryKind = Effect.all({
-  ...{ map: map.entries(), set: set.values(), counter: counter.get, counters: counters.entries(), ref: ref.get },
-  ...{ doc: doc.get, bytes: bytes.read(), list: list.values(), queue: queue.values(), ring: ring.values() },
+  map: map.entries(),
+  set: set.values(),
+  counter: counter.get,
+  counters: counters.entries(),
+  ref: ref.get,
+  doc: doc.get,
+  bytes: bytes.read(),
+  list: list.values(),
+  queue: queue.values(),
+  ring: ring.values(),
   topic: topic.values({ limit: 1000 }),
   subscriptions: topic.subscriptions,
   jobs: Effect.map(jobs.list("waiting", { limit: 100 }), (all) => all.map(({ id, value }) => [id, value])),

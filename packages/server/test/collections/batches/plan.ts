@@ -94,10 +94,10 @@ const between: Partial<Record<Collection, Record<string, Kind>>> = {
 
 const drawSteps = (prng: Prng, hasFaults: boolean): Array<Step> => {
   const names = Object.keys(batched) as Array<Collection>
-  const collections = [prng.pick<Collection>(["users", "users", "mails"]), ...prng.shuffle(names)].slice(
-    0,
-    prng.pick([1, 1, 2, 4])
-  )
+  const collections = [
+    prng.pick<Collection>(["users", "users", "mails", "news", "prices"]),
+    ...prng.shuffle(names)
+  ].slice(0, prng.pick([1, 1, 2, 4]))
   const count = prng.pick([30, 100, 250])
   const padding = " ".repeat(prng.pick([0, 0, 1000, 4000]))
   const [badShare, aloneShare, pauseShare] = [
@@ -152,7 +152,7 @@ export const drawPlan = (seed: number) => {
     [25, 50],
     [200, 2]
   ])
-  const isMixed = seed % 3 !== 0
+  const isMixed = seed % 2 !== 0
   const maxCalls = isMixed ? undefined : prng.pick([undefined, undefined, undefined, undefined, 20, 70])
   const roundTripMillis = 2 * linkMillis + (storeMillis ?? 0) + 4
   const faultCount = maxCalls === undefined ? prng.pick([0, 0, 1, 3]) : 0

@@ -59,7 +59,7 @@ const run = ({ setting, steps }: Plan, hasBatches: boolean) =>
       const client = yield* connect(setting.faults.length > 0 ? ["server", "other"] : "server", {
         timeout: "10 minutes"
       })
-      const isMixed = steps.some(({ name }) => name.split(".")[0]! in everyKind)
+      const isMixed = steps.some(({ name }) => Object.hasOwn(everyKind, name.split(".")[0]!))
       if (isMixed) yield* direct(fillEveryKind)
       const changes = isMixed ? yield* direct(recordChanges) : () => []
       yield* direct(api.prices.setMany(Array.makeBy(10, (i) => [i, 100 + i])))

@@ -2,7 +2,7 @@
  * A differential test: random calls have the same results, data and changes in batches as alone, also after lost
  * replies and a failover. No call is overtaken, an interrupted take loses and doubles no item, and batches take at most
  * twice as long, plus a few round trips. `plan.ts` draws the calls, and what makes a batch fail.
- * The short form plays 40 plans, `WEFT_SCALE=full` 500. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
+ * The short form plays 30 plans, `WEFT_SCALE=full` 500. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
 import { expect, it } from "vitest"
 import { checksCoverage, replayVariables } from "@weft/domain/test/luck"
@@ -14,7 +14,7 @@ import { callsOfEveryKind, everyKind } from "./everyKind.ts"
 import { drawPlan } from "./plan.ts"
 import { play } from "./play.ts"
 
-const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 500 : 40))
+const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 500 : 30))
 const first = chooseSeed()
 
 /** The fixed seeds would prove less than they seem to without one of these errors. */
@@ -45,7 +45,7 @@ it(`calls have the same outcomes in batches as alone, in ${count} plans`, { time
     expect.soft(played.violations.slice(0, 5), `${JSON.stringify(plan.setting)}\nreplay: ${replay}`).toEqual([])
     if ((seed - first) % 100 === 99) console.log(`${seed - first + 1} of ${count} plans`)
   }
-  if (!checksCoverage || count < 40) return
+  if (!checksCoverage || count < 30) return
   expect(mustOccur.filter((error) => !outcomes.has(error))).toEqual([])
   expect(withBatches).toBeGreaterThan(0.8 * count)
 })

@@ -184,7 +184,7 @@ export class Subgroup {
         this.overlaps = true
         this.beginCalls()
       })
-      const isFetching = isDistant && attempt.transaction.roundTrips > roundTrips
+      const isFetching = isDistant && (isAtStore(fiber) || attempt.transaction.roundTrips > roundTrips)
       this.overlaps ||= !group.calls.isFunction || (isFetching && !group.history.wasSlow)
       if (!this.overlaps) return
     }
