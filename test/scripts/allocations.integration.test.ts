@@ -40,7 +40,7 @@ const cases: ReadonlyArray<Case> = [
     margin: 1.3,
     loads: [
       { work: "transfer", callers: 64, count: 1280, attempts: 1, bytes: 20_500 },
-      { work: "lock", callers: 64, count: 320, attempts: 2, bytes: 92_000 },
+      { work: "lock", callers: 64, count: 320, attempts: 2, bytes: 100_000 },
       { work: "tuple", callers: 64, count: 320, attempts: 2, bytes: 48_000 }
     ]
   },

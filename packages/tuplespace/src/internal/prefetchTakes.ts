@@ -15,7 +15,7 @@ export const prefetchTakes = (cells: SpaceCells<any>, tx: TxView, templates: Rea
     ...new Map(templates.map((template) => [maskPrefix(template.arity, template.mask), template])).values()
   ]
   const ticketsOf = (each: string) => rangeOf(keys.tickets + each, 1)
-  // A take that skips the entries of earlier ones reads a little beyond its own (`readMerged.ts`).
+  // A take that skips the entries of earlier ones may read a little beyond its own (`readMerged.ts`).
   const entries = byClass.map(([each, { length }]) => rangeOf(keys.entries + each, length === 1 ? 1 : length + 2))
   tx.prefetch(
     byIndex.map((template) => cells.maskKey(template)),

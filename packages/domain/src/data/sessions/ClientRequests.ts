@@ -58,10 +58,7 @@ export interface Found {
    * is new. If the request has ended, no ticket or cleanup action has that stamp any more.
    */
   readonly earlier: { readonly stamp: Key } | "late" | undefined
-  /**
-   * Records a new request, whose cells this transaction appends with `index`. The transaction must have seen that the
-   * session exists.
-   */
+  /** Records a new request, whose cells have `index`. The transaction must have seen that the session exists. */
   readonly record: (index: number) => void
 }
 

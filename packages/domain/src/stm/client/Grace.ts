@@ -14,7 +14,6 @@
  * Clients of a server use this too, so it imports nothing of the engine.
  */
 import type * as Clock from "effect/Clock"
-import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Fiber from "effect/Fiber"
 import type { OutageLog } from "../../backend/OutageLog.ts"
@@ -66,7 +65,8 @@ export class Grace {
    */
   wait<A, E, R, B, E2>(self: Effect.Effect<A, E, R>, orElse: Effect.Effect<B, E2>): Effect.Effect<A | B, E | E2, R> {
     return Effect.withFiber((fiber: AnyFiber) => {
-      const { expiry, spentMillis } = this.limitOf(fiber)
+      const spentMillis = this.spentMillis.get(fiber) ?? 0
+      const expiry = unlessCutOff(this.sleepUntilDeadline(this.owner.graceMillis - spentMillis), Effect.void)
       return Effect.acquireUseRelease(
         Effect.sync(() => this.begin()),
         () => Effect.raceFirst(self, Effect.andThen(expiry, orElse)),
@@ -81,26 +81,6 @@ export class Grace {
    */
   waitUnlessDown<A, E, R>(self: Effect.Effect<A, E, R>): Effect.Effect<A | undefined, E, R> {
     return Effect.suspend(() => (this.isOver ? Effect.undefined : this.wait(self, Effect.undefined)))
-  }
-
-  /**
-   * Like `waitUnlessDown`, for a signal that only the caller awaits. It needs no race, which costs two fibers. Call this in
-   * an uninterruptible region.
-   */
-  waitForSignal(signal: Deferred.Deferred<void>): Effect.Effect<void> {
-    return Effect.withFiber((fiber: AnyFiber) => {
-      if (this.isOver) return Effect.void
-      const { expiry, spentMillis } = this.limitOf(fiber)
-      const sinceMillis = this.begin() - spentMillis
-      const timer = Effect.runForkWith(fiber.context)(
-        Effect.map(expiry, () => Deferred.doneUnsafe(signal, Effect.void))
-      )
-      return Effect.onExitPrimitive(Deferred.await(signal), () => {
-        timer.interruptUnsafe()
-        this.end(fiber, sinceMillis)
-        return undefined
-      })
-    })
   }
 
   /** Whether the store is known to be down, or a wait that begins now would have no time. */
@@ -151,13 +131,6 @@ export class Grace {
 
   private beginClosing(): void {
     this.closingSinceMillis = Math.min(this.closingSinceMillis, this.now())
-  }
-
-  /** Returns how long a fiber has waited already, and an effect that ends when it must stop waiting. */
-  private limitOf(fiber: AnyFiber): { readonly spentMillis: number; readonly expiry: Effect.Effect<void> } {
-    const spentMillis = this.spentMillis.get(fiber) ?? 0
-    const expiry = unlessCutOff(this.sleepUntilDeadline(this.owner.graceMillis - spentMillis), Effect.void)
-    return { spentMillis, expiry }
   }
 
   private begin(): number {

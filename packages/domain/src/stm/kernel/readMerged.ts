@@ -36,17 +36,18 @@ export const readMerged = (
   let last: Key | undefined
   // Each chunk is larger than the last one, so a long series of deleted entries needs few chunks.
   for (let chunkLimit = limit, more = true; more && items.length < limit; chunkLimit *= 2) {
-    // With one more, the take that follows another in a transaction gets past its deletion in the first chunk.
-    const own = journal.writesWithin({ start, end, reverse }, chunkLimit + 1)
+    const rest = { start, end, reverse }
+    const own = journal.writesWithin(rest, chunkLimit)
     // A stored entry that the transaction has deleted gives no item, so read one more entry for each deletion. Without
     // deletions, the limit stays the caller's. The attempt may have fetched exactly that range already.
     const wanted = own.reduce((sum, { kind }) => (kind === WriteKind.delete ? sum + 1 : sum), chunkLimit)
     const chunk = read({ start, end, reverse, limit: Number.isFinite(wanted) ? wanted : undefined })
     // Either list may have been cut at its limit. Beyond the nearer cut, one of them is incomplete, so the merge stops
     // there and the next chunk continues.
+    const isOwnCut = own.length === chunkLimit && journal.writesWithin(rest, chunkLimit + 1).length > chunkLimit
     const bound = nearerKey(
       reverse,
-      own.length > chunkLimit ? own[own.length - 1]!.key : undefined,
+      isOwnCut ? own[own.length - 1]!.key : undefined,
       chunk.length >= wanted ? chunk[chunk.length - 1]!.key : undefined
     )
     let ownIndex = 0

@@ -71,7 +71,7 @@ export const beginEventually = <R>(
     Effect.onExitPrimitive(firstTry(engine, work), () => void Deferred.doneUnsafe(waited, Effect.void))
   )
   if (Deferred.isDoneUnsafe(waited)) return Effect.void
-  if (work.kind === "release") return engine.grace.waitForSignal(waited)
+  if (work.kind === "release") return engine.grace.waitUnlessDown(Deferred.await(waited))
   engine.grace.addRequeue(fiber)
   return engine.grace.wait(Deferred.await(waited), Effect.void)
 }

@@ -120,8 +120,7 @@ const malformed = (header: string): Effect.Effect<never, StoreError> =>
 
 /** The sessions that calls have named lately, by their header. Decoding and hashing one costs a tenth of a lock. */
 const namedSessions = memoize((_: Stores) => new Map<string, { user: string | undefined; ofClient: SessionOfClient }>())
-const maxNamedSessions = 1024
-const maxCachedHeaderLength = 256
+const [maxNamedSessions, maxCachedHeaderLength] = [1024, 256]
 
 type SessionOfClient = ReturnType<typeof ClientSessions.ofClient>
 
