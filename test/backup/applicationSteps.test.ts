@@ -139,7 +139,7 @@ test("a backup of 1,000 tenants holds at most 8 of them open", function* (folder
   )
   const backend: BackendOf = (name) =>
     name.startsWith("te") ? Layer.merge(stores.backend(name), Layer.effectDiscard(counted)) : stores.backend(name)
-  const parts = yield* processOn(backend).backUp(folder)
+  const { parts } = yield* processOn(backend).backUp(folder)
   expect(parts.flatMap(({ files }) => files).filter(({ tenant }) => tenant !== undefined)).toHaveLength(1000)
   expect([most, open]).toEqual([8, 0])
 })

@@ -21,7 +21,7 @@ import type { Backend } from "../../backend/Backend.ts"
 import { unavailable } from "../../backend/errors.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import { storeNow } from "../../backend/time/storeTime.ts"
-import type { Change, Range } from "../../core/commits/Commit.ts"
+import type { Change, Entry, Range } from "../../core/commits/Commit.ts"
 import { makeRecord } from "../../core/commits/shortLived.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import * as InboxCells from "../../core/InboxCells.ts"
@@ -189,6 +189,21 @@ const frameWithoutInbox = (records: ReadonlyArray<BackupRecord>): Frame => ({
   records: records.filter(({ key }) => !key.startsWith(InboxCells.all.start))
 })
 
+const inboxFrame = (rows: ReadonlyArray<Entry>): Frame => ({
+  _tag: "Records",
+  records: rows.map(({ cell, key }) => makeRecord(key, cell.value))
+})
+
+const endFrame = (backend: Backend["Service"], version: Version): Stream.Stream<Frame, StoreError> =>
+  Stream.fromEffect(
+    Effect.zipWith(storeNow(backend), findStore(backend), (takenMillis, found): Frame => ({
+      _tag: "End",
+      version,
+      takenMillis,
+      identity: identityOf(found)
+    }))
+  )
+
 /** Streams the last frames, when all pages are read: the inbox, and the other changes up to its version. */
 const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.Stream<Frame, StoreError> => {
   const last = Deferred.makeUnsafe<Version>()
@@ -206,19 +221,12 @@ const lastFrames = (backend: Backend["Service"], buffer: ChangeBuffer): Stream.S
   const inbox = Effect.map(Past.make(backend), (past) =>
     scan([InboxCells.all], { name: "backup", backend, past, least: buffer.version })
   )
-  return Stream.flatMap(Stream.unwrap(inbox), ({ entries, isFirst, isLast, version }) => {
-    const rows: Frame = { _tag: "Records", records: entries.map(({ cell, key }) => makeRecord(key, cell.value)) }
-    const end = Effect.zipWith(storeNow(backend), findStore(backend), (takenMillis, found): Frame => ({
-      _tag: "End",
-      version,
-      takenMillis,
-      identity: identityOf(found)
-    }))
-    return (isFirst ? changesUpTo(version) : Stream.empty).pipe(
-      Stream.concat(Stream.succeed(rows)),
-      Stream.concat(isLast ? Stream.fromEffect(end) : Stream.empty)
+  return Stream.flatMap(Stream.unwrap(inbox), ({ entries, isFirst, isLast, version }) =>
+    (isFirst ? changesUpTo(version) : Stream.empty).pipe(
+      Stream.concat(Stream.succeed(inboxFrame(entries))),
+      Stream.concat(isLast ? endFrame(backend, version) : Stream.empty)
     )
-  })
+  )
 }
 
 /** Time between two frames of a copy that waits for its end. */
@@ -242,16 +250,42 @@ const changesUntil = (
     })
   )
 
+/** A state of a store: its version, and the rows of its inbox, which no version tells. */
+export interface Moment {
+  readonly version: Version
+  readonly inbox: ReadonlyArray<Entry>
+}
+
+/** Streams the last frames of a copy, when all its pages are read. */
+type Ending = (backend: Backend["Service"], buffer: ChangeBuffer) => Stream.Stream<Frame, StoreError>
+
+/** Follows the changes while `beforeEnd` runs. Ends at the version that it returns, or at a later one. */
+export const endAfter =
+  (beforeEnd: Effect.Effect<Version, StoreError>): Ending =>
+  (backend, buffer) =>
+    Stream.concat(
+      changesUntil(beforeEnd, buffer),
+      Stream.suspend(() => lastFrames(backend, buffer))
+    )
+
 /**
- * Streams the frames of a backup. A user who may not read all keys gets `Denied` before the first one.
- *
- * `beforeEnd` runs when all pages are read, and the copy follows the changes meanwhile. The copy then ends at the
- * version that `beforeEnd` returns, or at a later one.
+ * Follows the changes while `choose` runs. Ends at exactly the moment that it returns, at whose version it must have
+ * ended the buffer. Without a moment, ends at the present.
  */
-export const copyStore = (
-  backend: Backend["Service"],
-  beforeEnd?: Effect.Effect<Version, StoreError>
-): Stream.Stream<Frame, StoreError> =>
+export const endAtMoment =
+  (choose: (buffer: ChangeBuffer) => Effect.Effect<Moment | undefined>): Ending =>
+  (backend, buffer) => {
+    let moment: Moment | undefined
+    const chosen = Effect.map(choose(buffer), (it) => (moment = it)?.version ?? buffer.version)
+    const rest = () =>
+      moment === undefined
+        ? lastFrames(backend, buffer)
+        : Stream.concat(Stream.succeed(inboxFrame(moment.inbox)), endFrame(backend, moment.version))
+    return Stream.concat(changesUntil(chosen, buffer), Stream.suspend(rest))
+  }
+
+/** Streams the frames of a backup. A user who may not read all keys gets `Denied` before the first one. */
+export const copyStore = (backend: Backend["Service"], ending: Ending = lastFrames): Stream.Stream<Frame, StoreError> =>
   Stream.unwrap(
     Effect.gen(function* () {
       const first = yield* backend.read({ keys: [restoreMarker], ranges: [{ ...allKeys, limit: 1 }] })
@@ -272,8 +306,7 @@ export const copyStore = (
         return [frames, from === allKeys.end ? Option.none() : Option.some(next)] as const
       })
       return Stream.paginate<Position, Frame, StoreError>({ from: allKeys.start, version: first.version }, step).pipe(
-        Stream.concat(beforeEnd === undefined ? Stream.empty : changesUntil(beforeEnd, buffer)),
-        Stream.concat(Stream.suspend(() => lastFrames(backend, buffer)))
+        Stream.concat(Stream.suspend(() => ending(backend, buffer)))
       )
     })
   )
