@@ -25,8 +25,10 @@ const seed = Number(process.env["WEFT_SEED"] ?? 1)
 
 type UrlOf = (name: string) => string
 
-const storesAt = (urlOf: UrlOf) =>
-  [Queues.layer(Backends.layer(urlOf("queues"))), Store.layer(Backends.layer(urlOf("main")))] as const
+const storesAt = (urlOf: UrlOf): [Layer.Layer<Queues, unknown>, Layer.Layer<Store, unknown>] => [
+  Queues.layer(Backends.layer(urlOf("queues"))),
+  Store.layer(Backends.layer(urlOf("main")))
+]
 
 const setUp = Effect.map(directory, (folder) => {
   let modules = 0

@@ -33,7 +33,7 @@ const setUp = Effect.sync(() => {
   const state = { count: 0, longestWait: 0, holds: 0 }
   const holdsOf = (server: Service) => server.sync!.range(keysWithin(priorityPrefix)).length
   /** Counts in each store in turn. `writerOf` returns the function that sets the count of one. */
-  const count = Effect.fnUntraced(function* (writerOf = throughEngine, indexes = [0, 1]) {
+  const count = Effect.fnUntraced(function* (writerOf: WriterOf = throughEngine, indexes: Array<number> = [0, 1]) {
     const writers = yield* Effect.forEach(indexes, (i) => writerOf(FarStore.remote(servers[i]!)))
     const step = Effect.gen(function* () {
       const [start, next] = [yield* Clock.currentTimeMillis, ++state.count]
@@ -43,7 +43,7 @@ const setUp = Effect.sync(() => {
     yield* Effect.forkScoped(Effect.forever(step))
     yield* Effect.sleep(50)
   })
-  const backUp = Effect.fnUntraced(function* (connect = far, maxPauseMillis = 10_000) {
+  const backUp = Effect.fnUntraced(function* (connect: Connect = far, maxPauseMillis: number = 10_000) {
     const cut = new Cut(servers.length)
     yield* Effect.forkScoped(cut.find(maxPauseMillis))
     const copy = Effect.fnUntraced(function* (server: Service, i: number) {

@@ -1,8 +1,8 @@
 /**
  * Keeps processes away from the collections of an import until all of them are complete.
  *
- * The mark is a field of a collection's `History`, which each process reads when it opens the collection. Setting it
- * raises the revision, which each commit checks. So the mark costs operations no read. It outlasts the importing
+ * The mark is a field of a collection's `History`, which each process reads when it opens the collection. Setting and
+ * removing it raise the revision, which each commit and each read checks (`importMark.ts`). It outlasts the importing
  * process, and only a complete import or a drop removes it.
  */
 import * as Arr from "effect/Array"
@@ -78,6 +78,7 @@ export class ImportMarks {
           const { base } = reader.collection
           const { importing: _, isReset: __, ...history } = readStored(tx, base.name).history
           writeHistory(tx, base.name, { ...history, isDropping: false })
+          raiseRevision(tx, base.name)
           if (base.registration.kind === "DMap") resumeIndexes(tx, base)
         }
       })

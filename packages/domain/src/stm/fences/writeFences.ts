@@ -10,7 +10,6 @@ import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Cell } from "../../core/commits/Commit.ts"
-import { concat } from "../../core/commits/Reads.ts"
 import type { Version } from "../../core/commits/Version.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { typeId } from "../../core/typeId.ts"
@@ -19,13 +18,14 @@ import { asAttempt, type Attempt } from "../kernel/Attempt.ts"
 import type { OutdatedRead, Restart } from "../kernel/AbortReason.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { TxView } from "../kernel/TxView.ts"
-import { isAsync } from "../reads/AsyncSnapshot.ts"
 
 /** What a process knows about whether it may write to one collection. */
 export interface WriteFence {
   readonly key: Key
   /** The cell as it was when the process opened the collection. */
   readonly cell: Cell | undefined
+  /** The cell of a revision in which no import ran, and a version that still had it (`importMark.ts`). */
+  readonly whole: { revision: Cell | undefined; upTo: Version }
   /** Why the process must not write. */
   refusal: StoreError | undefined
   /**
@@ -122,14 +122,9 @@ export const reopen = (tx: TxView, fence: WriteFence): never => tx.restart(schem
  */
 export const readWithFence = <A>(tx: TxView, fence: WriteFence, read: (tx: TxView) => A): A => {
   const { key } = fence
-  const attempt = asAttempt(tx)
-  // Adding the keys to `expected` makes the next fetch of this attempt bring them along.
-  if (isAsync(attempt)) {
-    const { fetched } = attempt.snapshot
-    const wanted = fence.firstSchema === undefined ? [key] : [key, fence.firstSchema.key]
-    const keys = wanted.filter((each) => !fetched.expected.keys.includes(each))
-    if (keys.length > 0) fetched.expected = concat(fetched.expected, { keys, ranges: [] })
-  }
+  const { snapshot } = asAttempt(tx)
+  snapshot.expect(key)
+  if (fence.firstSchema !== undefined) snapshot.expect(fence.firstSchema.key)
   const result = read(tx)
   if (tx.versionOf(key) !== (fence.cell?.version ?? 0)) reopen(tx, fence)
   checkFirstSchema(tx, fence)

@@ -274,16 +274,19 @@ export class Attempt implements TxView, TransactionHandle {
         if (error !== undefined) throw error
         checkWrites(this)
       } else {
+        opening?.afterRead(this)
         const refusal = guard.refuseRead(fiber, this)
         if (refusal !== undefined) return refusal
       }
       if (options.readOnly === true && !this.transaction.isWriter) this.forgetReads()
       return mayReturn(this.root) ? Exit.succeed(value) : restartExit
-    } catch (thrown) {
+    } catch (caught) {
+      const thrown = this.checkThrown(caught, opening)
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
       if (thrown === suspend) {
         this.nextFreeIndex = nextFreeIndex
+        if (opening !== undefined) this.snapshot.expect(opening.fenceKey)
         return this.performAfterSuspension(operation, fiber, opening)
       }
       // A wait and an error also depend on what the operation has read.
@@ -295,6 +298,19 @@ export class Attempt implements TxView, TransactionHandle {
       }
       if (!StoreError.is(thrown)) return Exit.die(thrown)
       return mayReturn(this.root) ? Exit.fail(thrown) : restartExit
+    }
+  }
+
+  /**
+   * An error depends on what the operation has read, too. So does the wait of a branch, of which `Tx.orElse` learns.
+   * Returns `thrown`, or what the check of these reads has thrown instead.
+   */
+  checkThrown(thrown: unknown, opening: Opening<unknown> | undefined): unknown {
+    try {
+      if (thrown === retry ? this.parent !== undefined : StoreError.is(thrown)) opening?.afterRead(this)
+      return thrown
+    } catch (other) {
+      return other
     }
   }
 
@@ -340,7 +356,8 @@ export class Attempt implements TxView, TransactionHandle {
     if (firstReads === undefined || reader.fetchFirst === undefined || this.snapshot.state !== "empty") return perform()
     try {
       this.begin()
-      return reader.fetchFirst(this, firstReads(this), perform)
+      const { keys, ranges } = firstReads(this)
+      return reader.fetchFirst(this, { keys: opening ? [...keys, opening.fenceKey] : keys, ranges }, perform)
     } catch (thrown) {
       return StoreError.is(thrown) ? Exit.fail(thrown) : Exit.die(thrown)
     }

@@ -3,6 +3,7 @@ import type * as Effect from "effect/Effect"
 import type { Durability } from "../../core/commits/Commit.ts"
 import type { StoreError } from "../../backend/StoreError.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
+import type { Key } from "../../core/keys/Key.ts"
 import type { TxView } from "./TxView.ts"
 
 /**
@@ -17,6 +18,10 @@ export interface Opening<Id> {
   readonly open: Effect.Effect<void, StoreError, Id>
   /** Called after an operation of the collection has written. It may throw as the operation does. */
   readonly afterWrite: (tx: TxView) => void
+  /** The same, for an operation that has not written. */
+  readonly afterRead: (tx: TxView) => void
+  /** The cell that `afterRead` may need. It comes along with what the operation fetches. */
+  readonly fenceKey: Key
   /**
    * `EngineParts.opened` of the engine in which the collection was opened last. Most programs have one store, and
    * comparing this is faster than asking the engine.

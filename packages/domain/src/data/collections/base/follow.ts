@@ -20,6 +20,7 @@ import type { StoreError } from "../../../backend/StoreError.ts"
 import { storeNow } from "../../../backend/time/storeTime.ts"
 import { sleepUntil } from "../../../backend/time/timers.ts"
 import type { Change, Entry } from "../../../core/commits/Commit.ts"
+import { rangeOf as onlyKey } from "../../../core/commits/Reads.ts"
 import { epochOf, type Version } from "../../../core/commits/Version.ts"
 import type { Key, KeySpan } from "../../../core/keys/Key.ts"
 import type { Value } from "../../../core/values/Value.ts"
@@ -28,6 +29,8 @@ import { scheduleEviction } from "../../expiry/scheduleEviction.ts"
 import { tryRead } from "../../schema/CollectionValues.ts"
 import type { KeyOf } from "../../schema/keys/Key.ts"
 import { rangeOf, type ReadBounds } from "../../schema/keys/KeyRange.ts"
+import { hasImportMark } from "../../schema/registry/importMark.ts"
+import { historyKey } from "../../schema/registry/SchemaCells.ts"
 import { isRestoreNotComplete } from "../../../stm/store/restoreMarker.ts"
 import { scanToEnd } from "../../../stm/store/scan.ts"
 import type { Engine } from "../../../stm/engine/Engine.ts"
@@ -68,16 +71,19 @@ class Follower<K, V> {
     this.engine = engine
   }
 
-  /** Fails if the collection was dropped. A checked operation reads the revision, which a drop raises. */
-  private checkNotDropped(): Effect.Effect<void, StoreError, any> {
+  /**
+   * Fails if the collection was dropped, and waits during an import. Returns whether a revision has begun after
+   * `version`.
+   */
+  private checkNotDropped(version = Infinity): Effect.Effect<boolean, StoreError, any> {
     this.mayBeDropped = false
     return retryWhole(
       this.base.store,
-      this.base.checkedOperation("follow", () => undefined)
+      this.base.checkedOperation("follow", (tx) => this.base.hasRevisionAfter(tx, version))
     )
   }
 
-  /** Streams one snapshot and its changes. Ends at a gap in the changes. */
+  /** Streams one snapshot and its changes. Ends at a gap in the changes, and when an import begins. */
   readonly untilGap: Stream.Stream<Followed<K, V>, StoreError, any> = Stream.unwrap(
     Effect.gen({ self: this }, function* () {
       const { backend, retryingReads } = this.engine
@@ -90,7 +96,7 @@ class Follower<K, V> {
       const queue = yield* Stream.toQueue(this.changesAfter(version), { capacity })
       // Subscribe first, and check afterwards. The check may take a round trip, and the subscription must begin while
       // the store still remembers the commits after `version`.
-      yield* this.checkNotDropped()
+      if (yield* this.checkNotDropped(version)) return Stream.empty
       const written = [...changed].flatMap(([key, cell]) => (cell === undefined ? [] : [{ key, cell }]))
       const newRows = yield* this.decode(written, version)
       const copy = new FollowedCopy<K, V>()
@@ -127,10 +133,20 @@ class Follower<K, V> {
           commit: { version, index, origin, isLocal, ...flag, atMillis }
         }))
     }
+    const history = historyKey(this.base.name)
+    const endsSnapshot = (change: Change): boolean =>
+      change._tag === "Gap" ||
+      (change._tag === "Commit" &&
+        change.changes.some(({ after, key }) => key === history && after && hasImportMark(this.base.name, after.value)))
     return retryingReads
-      .changes({ from, ranges: [...this.base.maintenanceRanges, this.span], values: true, progress: false })
+      .changes({
+        from,
+        ranges: [onlyKey(history), ...this.base.maintenanceRanges, this.span],
+        values: true,
+        progress: false
+      })
       .pipe(
-        Stream.takeWhile(({ _tag }) => _tag !== "Gap"),
+        Stream.takeWhile((change) => !endsSnapshot(change)),
         Stream.map(changesOf),
         Stream.flattenIterable
       )
@@ -276,7 +292,7 @@ export const follow = <K, V>(
       )
       const { untilGap } = new Follower(base, key, { start, end }, engine)
       const afterGap = Effect.logWarning(
-        `follow of ${JSON.stringify(base.name)} missed changes, because it was too slow or the store started a new epoch. It is reading a new snapshot`
+        `follow of ${JSON.stringify(base.name)} missed changes, because it was too slow, the collection was imported, or the store started a new epoch. It is reading a new snapshot`
       )
       const restored = engine.outages.retryStream(untilGap, isRestoreNotComplete)
       return Stream.forever(Stream.concat(restored, Stream.fromEffectDrain(afterGap)))

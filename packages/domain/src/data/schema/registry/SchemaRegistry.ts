@@ -53,7 +53,7 @@ import type { ValueReader } from "../newer/newerValues.ts"
 import { withHarmless } from "../newer/newerWork.ts"
 import { type Needed, RecordedDefaults } from "./recordedDefaults.ts"
 import { withInUse } from "./withInUse.ts"
-import { forgetOpenedAfter } from "./importMark.ts"
+import { checkWhole, forgetOpenedAfter } from "./importMark.ts"
 import { RecordedTimeToLive } from "./RecordedTimeToLive.ts"
 import {
   beingDropped,
@@ -162,6 +162,7 @@ export class Registration {
   readonly name: string
   readonly subSchema: string | undefined
   readonly locations: ValueLocations
+  readonly fenceKey: Key
   /** The collection's own schema. */
   description: SchemaCells.Description
   /** The description as JSON. A stored schema is the collection's own if it has the same text. */
@@ -198,6 +199,7 @@ export class Registration {
   constructor(options: RegistrationOptions) {
     const { codec: currentCodec, key, kind, name } = options
     this.name = name
+    this.fenceKey = revisionKey(name)
     this.options = options
     this.subSchema = options.subSchema?.name
     this.locations = options.subSchema ?? cellsOf(name)
@@ -304,6 +306,8 @@ export class Registration {
 
   readonly afterWrite = (tx: TxView): void => noteWrite(tx, this.fenceIn(tx.store))
 
+  readonly afterRead = (tx: TxView): void => checkWhole(tx, this.name, this.fenceIn(tx.store))
+
   /**
    * Makes the `Opening` for `migrate` and similar tools. It reads the stored schemas again, and accepts old values even
    * if `mustMigrateFirst` is set.
@@ -314,6 +318,8 @@ export class Registration {
       kind: this.kind,
       open: this.openFor(purpose),
       afterWrite: this.afterWrite,
+      afterRead: this.afterRead,
+      fenceKey: this.fenceKey,
       openedIn: undefined
     }
   }
@@ -519,8 +525,9 @@ export class Registration {
     const isRejected = found !== undefined && (found.revision > since || (found.isLifted !== true && !mayLiftFence))
     const fence: WriteFence = {
       firstSchema,
-      key: revisionKey(this.name),
+      key: this.fenceKey,
       cell,
+      whole: { revision: cell, upTo: -1 },
       refusal: isRejected ? wasMigrated(this.name, comparison.newVersion) : undefined,
       // Many transactions may notice the new revision, and run `renew`. Once the first has reopened the collection, the
       // fence is a new object, and the others do nothing.

@@ -4,6 +4,7 @@
  */
 import * as Effect from "effect/Effect"
 import * as Stream from "effect/Stream"
+import { invalidInput } from "../../../../backend/errors.ts"
 import type { StoreError } from "../../../../backend/StoreError.ts"
 import { storeNow } from "../../../../backend/time/storeTime.ts"
 import { isExpired } from "../../../../core/values/ValueMetadata.ts"
@@ -55,6 +56,9 @@ export const mapSource = <K, V>(base: Collection<V>, key: KeyOf<K>): EntrySource
   }
 }
 
+/** A sentinel error, after which a scan begins again. */
+const outdatedScan = invalidInput("The first page may be from the middle of an import")
+
 /**
  * Streams entries outside a transaction, in pages of one version and one time. The time is taken before the first page.
  * With a later time, an entry that was renewed after that version would seem to have expired.
@@ -68,12 +72,13 @@ const scanEntries = Effect.fnUntraced(function* <K, V>(
 ): Effect.fn.Return<Stream.Stream<readonly [K, V], StoreError, any>, StoreError, any> {
   const { engine } = yield* storeIn(base.store)
   // An invalid bound throws a `StoreError`. Inside an operation, that becomes a typed failure of the stream.
-  const select = base.checkedOperation("stream", () => rangeOf(base.items, key, range, engine.schemaContext))
+  const select = base.operation("stream", () => rangeOf(base.items, key, range, engine.schemaContext))
   const { end, limit = Infinity, offset = 0, reverse, start } = yield* retryWhole(base.store, select)
   if (limit === 0) return Stream.empty
   const startMillis = yield* storeNow(engine.backend)
-  const decode = ({ entries, version }: Page, earlier: number) =>
-    base.operation("stream", (tx) => {
+  const decode = ({ entries, isFirst, version }: Page, earlier: number) =>
+    base[isFirst ? "checkedOperation" : "operation"]("stream", (tx) => {
+      if (isFirst && base.hasRevisionAfter(tx, version)) throw outdatedScan
       countWork(tx, entries.length)
       // `base.isExpired` is called because it also schedules the removal of the entry.
       const live = entries.filter(
@@ -97,6 +102,10 @@ const scanEntries = Effect.fnUntraced(function* <K, V>(
       })
     ),
     Stream.takeUntil(() => passed >= limit),
-    Stream.flattenIterable
+    Stream.flattenIterable,
+    Stream.catchIf(
+      (error) => error === outdatedScan,
+      () => Stream.unwrap(scanEntries(base, key, range))
+    )
   )
 })
