@@ -76,9 +76,8 @@ const scanEntries = Effect.fnUntraced(function* <K, V>(
   const { end, limit = Infinity, offset = 0, reverse, start } = yield* retryWhole(base.store, select)
   if (limit === 0) return Stream.empty
   const startMillis = yield* storeNow(engine.backend)
-  const decode = ({ entries, isFirst, version }: Page, earlier: number) =>
-    base[isFirst ? "checkedOperation" : "operation"]("stream", (tx) => {
-      if (isFirst && base.hasRevisionAfter(tx, version)) throw outdatedScan
+  const decode = ({ entries, version }: Page, earlier: number) =>
+    base.operation("stream", (tx) => {
       countWork(tx, entries.length)
       // `base.isExpired` is called because it also schedules the removal of the entry.
       const live = entries.filter(
@@ -92,9 +91,14 @@ const scanEntries = Effect.fnUntraced(function* <K, V>(
       for (const { key, value } of items) base.registration.checkSchemaOf(tx, value, key, version)
       return { passed: earlier + live.length, entries: decodeEntries({ base, key }, tx, items) }
     })
+  const check = ({ version }: Page) =>
+    base.checkedOperation("stream", (tx) => {
+      if (base.hasRevisionAfter(tx, version)) throw outdatedScan
+    })
   let passed = 0
   const { past, retryingReads: backend } = engine
   return scan([{ start, end }], { name: `${base.name}.stream`, backend, past, reverse, firstPageItems: limit }).pipe(
+    Stream.tap((page) => (page.isFirst ? retryWhole(base.store, check(page)) : Effect.void)),
     Stream.mapEffect((page) =>
       Effect.map(retryWhole(base.store, decode(page, passed)), (decoded) => {
         passed = decoded.passed
