@@ -67,7 +67,10 @@ const setUp = Effect.gen(function* () {
       yield* Effect.provide(Effect.all([Orgs.create("acme"), Teams.create("team")]), [stores[2], Bank.layer])
       yield* write("monday")
       const result = yield* weft("backup", at("monday"), "--json")
-      expect(result).toMatchObject({ errors: "", exitCode: 0 })
+      expect(result).toMatchObject({
+        errors: expect.stringMatching(/^Copied after the other stores: .*\n$/),
+        exitCode: 0
+      })
       return result
     }),
     restore: (...flags: ReadonlyArray<string>) => weft("restore", at("monday"), ...flags),

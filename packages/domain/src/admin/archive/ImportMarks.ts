@@ -2,7 +2,7 @@
  * Keeps processes away from the collections of an import until all of them are complete.
  *
  * The mark is a field of a collection's `History`, which each process reads when it opens the collection. Setting and
- * removing it raise the revision, which each commit and each read checks (`importMark.ts`). It outlasts the importing
+ * removing it raise the revision, which each commit and each read checks (`readFences.ts`). It outlasts the importing
  * process, and only a complete import or a drop removes it.
  */
 import * as Arr from "effect/Array"

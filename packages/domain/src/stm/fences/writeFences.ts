@@ -24,7 +24,7 @@ export interface WriteFence {
   readonly key: Key
   /** The cell as it was when the process opened the collection. */
   readonly cell: Cell | undefined
-  /** The cell of a revision in which no import ran, and a version that still had it (`importMark.ts`). */
+  /** The cell of a revision in which no import ran, and a version that still had it (`readFences.ts`). */
   readonly whole: { revision: Cell | undefined; upTo: Version }
   /** Why the process must not write. */
   refusal: StoreError | undefined

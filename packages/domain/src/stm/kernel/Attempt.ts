@@ -32,7 +32,7 @@ import { TransactionEnded } from "./defects.ts"
 import { Draws } from "./Draws.ts"
 import { type Abort, conflictOn, newEpoch } from "./AbortReason.ts"
 import type { EngineParts, ReadSource, WakeFilter } from "./EngineParts.ts"
-import type { Opening, OperationSpec } from "./OperationSpec.ts"
+import { checkThrown, type Opening, type OperationSpec } from "./OperationSpec.ts"
 import { mayReturn } from "./Participant.ts"
 import { itemsOf, noItems, readMerged } from "./readMerged.ts"
 import { failedAddition, notCounter, overflow, tooManyAppends, writeInReadOnly } from "./refusals.ts"
@@ -281,7 +281,7 @@ export class Attempt implements TxView, TransactionHandle {
       if (options.readOnly === true && !this.transaction.isWriter) this.forgetReads()
       return mayReturn(this.root) ? Exit.succeed(value) : restartExit
     } catch (caught) {
-      const thrown = this.checkThrown(caught, opening)
+      const thrown = checkThrown(this, caught, opening, this.parent !== undefined)
       if (thrown === restart) return restartExit
       this.rollback(thrown === suspend)
       if (thrown === suspend) {
@@ -298,19 +298,6 @@ export class Attempt implements TxView, TransactionHandle {
       }
       if (!StoreError.is(thrown)) return Exit.die(thrown)
       return mayReturn(this.root) ? Exit.fail(thrown) : restartExit
-    }
-  }
-
-  /**
-   * An error depends on what the operation has read, too. So does the wait of a branch, of which `Tx.orElse` learns.
-   * Returns `thrown`, or what the check of these reads has thrown instead.
-   */
-  checkThrown(thrown: unknown, opening: Opening<unknown> | undefined): unknown {
-    try {
-      if (thrown === retry ? this.parent !== undefined : StoreError.is(thrown)) opening?.afterRead(this)
-      return thrown
-    } catch (other) {
-      return other
     }
   }
 

@@ -1,10 +1,10 @@
 /** Describes an operation of a collection, such as `get` of a map: its name and the function to run. */
 import type * as Effect from "effect/Effect"
 import type { Durability } from "../../core/commits/Commit.ts"
-import type { StoreError } from "../../backend/StoreError.ts"
+import { StoreError } from "../../backend/StoreError.ts"
 import type { Reads } from "../../core/commits/Reads.ts"
 import type { Key } from "../../core/keys/Key.ts"
-import type { TxView } from "./TxView.ts"
+import { retry, type TxView } from "./TxView.ts"
 
 /**
  * Work that must be done once per store before the first operation of a collection.
@@ -53,6 +53,24 @@ export interface OperationSpec<A> {
 
 /** An operation as an effect, which `Operation.ts` makes. */
 export interface OperationEffect<A> extends Effect.Effect<A, StoreError, unknown>, OperationSpec<A> {}
+
+/**
+ * An operation's error depends on its reads, too. So does the wait of a branch, of which `Tx.orElse` learns. Returns
+ * `thrown`, or what the check of these reads has thrown instead.
+ */
+export const checkThrown = (
+  tx: TxView,
+  thrown: unknown,
+  opening: Opening<any> | undefined,
+  isBranch = false
+): unknown => {
+  try {
+    if (thrown === retry ? isBranch : StoreError.is(thrown)) opening?.afterRead(tx)
+    return thrown
+  } catch (other) {
+    return other
+  }
+}
 
 /** Returns the full name for spans and messages, like `users.get`. It is only built when needed. */
 export const labelOf = ({ label, opening }: Pick<OperationSpec<unknown>, "label" | "opening">): string =>

@@ -53,7 +53,8 @@ import type { ValueReader } from "../newer/newerValues.ts"
 import { withHarmless } from "../newer/newerWork.ts"
 import { type Needed, RecordedDefaults } from "./recordedDefaults.ts"
 import { withInUse } from "./withInUse.ts"
-import { checkWhole, forgetOpenedAfter } from "./importMark.ts"
+import { checkWhole } from "../../../stm/fences/readFences.ts"
+import { forgetOpenedAfter } from "./importMark.ts"
 import { RecordedTimeToLive } from "./RecordedTimeToLive.ts"
 import {
   beingDropped,
@@ -306,7 +307,10 @@ export class Registration {
 
   readonly afterWrite = (tx: TxView): void => noteWrite(tx, this.fenceIn(tx.store))
 
-  readonly afterRead = (tx: TxView): void => checkWhole(tx, this.name, this.fenceIn(tx.store))
+  readonly afterRead = (tx: TxView): void => checkWhole(tx, this.fenceIn(tx.store), this.isImporting)
+
+  private readonly isImporting = (tx: TxView): boolean =>
+    SchemaCells.readStored(tx, this.name).history.importing !== undefined
 
   /**
    * Makes the `Opening` for `migrate` and similar tools. It reads the stored schemas again, and accepts old values even
