@@ -62,7 +62,7 @@ const fill = Effect.all([
   bytes.append(new Uint8Array([1])),
   doc.set({ a: 1 }),
   queue.offer(1),
-  ranked.offer(1, 1),
+  ranked.offer(1, { priority: 1 }),
   jobs.add(1, { id: "a" }),
   topic.publish(1)
 ])
@@ -74,7 +74,7 @@ const reads: Record<string, Step> = {
   range: map.entries(),
   size: map.size,
   transaction: Tx.transact(Effect.all([map.get(1), map.get(3)])),
-  readOnly: Tx.transact(map.values(), { readOnly: true }),
+  readOnly: Tx.transactWith(map.values(), { readOnly: true }),
   error: Effect.catchTag(Tx.transact(Effect.asVoid(map.update(9, (n) => n))), "KeyNotFound", () => Effect.void),
   removal: map.remove(9),
   index: indexed.by.value.entries(),

@@ -43,7 +43,7 @@ const setUp = Effect.sync(() => {
     yield* Effect.forkScoped(Effect.forever(step))
     yield* Effect.sleep(50)
   })
-  const backUp = Effect.fnUntraced(function* (connect: Connect = far, maxPauseMillis: number = 10_000) {
+  const copyAll = Effect.fnUntraced(function* (connect: Connect, maxPauseMillis: number) {
     const cut = new Cut(servers.length)
     yield* Effect.forkScoped(cut.find(maxPauseMillis))
     const copy = Effect.fnUntraced(function* (server: Service, i: number) {
@@ -58,7 +58,8 @@ const setUp = Effect.sync(() => {
       toCounter(all.findLast((it) => it.key === key)?.value ?? fromCounter(0))!
     )
     return { copies, lead: first! - second!, whyNot: cut.whyNot }
-  }, Effect.scoped)
+  })
+  const backUp = (connect = far, maxPauseMillis = 10_000) => Effect.scoped(copyAll(connect, maxPauseMillis))
   for (const server of servers) server.sync!.watch(() => void (state.holds += holdsOf(server)))
   return { backUp, count, isHeld: Effect.sync(() => servers.every(holdsOf)), servers, state }
 })
