@@ -24,7 +24,7 @@ const foreignClasses =
 /** Our classes whose objects are made and used inside one store, log, handler or reader, and so stay in one copy of Weft. */
 const privateClasses =
   "CallFailed Refusal NotSent ClosedError TooLarge RangeMissing OutcomeUnknown Ended Failure CommandError Ready AttemptFailed " +
-  "Cell LongNumber Readings"
+  "Cell EmptyCells JsonText Kept LongNumber Readings"
 
 /** Variables of modules that each copy of Weft may have its own of: caches, and what no other copy can reach. */
 const ownState =

@@ -39,7 +39,7 @@ type Topic = "decimal" | "decimalIfWhole" | "dateOrder" | DateSeparator | "curre
 export type DateSeparator = "-" | "/" | "."
 
 /** The cells of the column disagree. */
-export const mixed: unique symbol = Symbol()
+export const mixed: unique symbol = Symbol.for("@weft/server/text/mixed")
 
 export class Notation {
   readonly given: Options

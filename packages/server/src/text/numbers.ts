@@ -76,7 +76,7 @@ export const readDecimal = (text: string, isWhole: boolean, reading: Reading): s
 
 const currencySign = /[A-Z]{0,2}\p{Sc}|\b[A-Z]{3}(?![A-Z])|(?<=\d)[A-Z]{3}$|kr\.?|Fr\.|zł|Kč|Ft|lei|円|元/u
 
-let currencyCodes: ReadonlySet<string> | undefined
+const currencyCodes = Intl.supportedValuesOf("currency")
 
 /** Reads a number with the currency that its whole column has, as in `-$5.00`, `($5.00)` or `5,00 €`. */
 const readAmount = (text: string, isWhole: boolean, reading: Reading): string | Refusal => {
@@ -88,9 +88,7 @@ const readAmount = (text: string, isWhole: boolean, reading: Reading): string | 
     .replace(/^\((.*)\)$/, "-$1")
     .trim()
     .replace(/^([+\-−])\s+/, "$1")
-  const isKnown = isCode
-    ? (currencyCodes ??= new Set(Intl.supportedValuesOf("currency"))).has(currency)
-    : currency !== ""
+  const isKnown = isCode ? currencyCodes.includes(currency) : currency !== ""
   if (!isKnown || !signed.test(amount) || text.split(currency).filter((part) => /\d/.test(part)).length !== 1)
     return new Refusal("is not a number", { text })
   if (reading.isObserving) reading.notation.show("currency", currency)

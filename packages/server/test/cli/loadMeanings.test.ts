@@ -1,5 +1,5 @@
 /** What `weft load` makes of columns: nulls, types, numbered rows, paths, and the fields that have no column. */
-import { Option, Redacted, Schema as S } from "effect"
+import { Effect, Option, Redacted, Schema as S, SchemaGetter } from "effect"
 import { describe, expect, it } from "vitest"
 import { DMap } from "@weft/domain"
 import { loading } from "../support/loading.ts"
@@ -41,6 +41,18 @@ describe("--overwrite", () => {
     await on(map.set("a", { x: 1, y: [2], z: 3 }))
     expect(valuesOf(await loaded(map, "key,x,z\na,5,", "--overwrite"))).toEqual([{ x: 5, y: [2] }])
     expect(valuesOf(await loaded(map, 'key,value\na,"{""x"":6}"', "--overwrite"))).toEqual([{ x: 6 }])
+  })
+
+  it.each([[[]], [["--decoded"]]])("keeps a field whose Schema has code: %j", async (flags) => {
+    const { loaded, module, on } = loading()
+    const flip = SchemaGetter.transformEffect((text: string) =>
+      Effect.as(Effect.yieldNow, text.split("").reverse().join(""))
+    )
+    const map = mapOf(S.Struct({ n: S.Int, code: S.String.pipe(S.decodeTo(S.String, { decode: flip, encode: flip })) }))
+    await on(map.set("a", { n: 1, code: "abc" }))
+    expect(await loaded(map, "key,n\na,2", "--overwrite", ...module(map), ...flags)).toEqual([
+      ["a", { n: 2, code: "abc" }]
+    ])
   })
 
   it("replaces the member of a union that a row changes", async () => {

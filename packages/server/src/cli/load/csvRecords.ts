@@ -95,9 +95,11 @@ export const recordsOf = <E>(
     }
     const unreadable = ({ column = 0, kind, message }: Csv.CsvError): Unreadable => {
       if (kind === "RecordSize") return tooLong(line, limits, ". Perhaps a quote is not closed")
+      // Effect has no code for the kinds of syntax errors.
+      const isOpen = message.startsWith("Unterminated")
       const cause = quotes.hasTooMany
         ? `The cell has more than ${maxQuotes} quotes. Close its quote, or load it as JSON Lines`
-        : message.startsWith("Unterminated")
+        : isOpen
           ? "A quote is never closed"
           : `A cell goes on after its closing quote, or a quote is not closed. ${advice}`
       return new Unreadable({ problem: { line, column: names[column - 1], cause } })
