@@ -139,7 +139,13 @@ const drawMixedSteps = (prng: Prng): Array<Step> => {
       else steps.push({ ...common, name: "spare", call: spare, interruptMillis: prng.pick([0, 1, 4, 30, 60, 1e6]) })
     }
   }
-  return steps
+  const forbidden = (n: number) => ({
+    name: "secrets.set",
+    call: secrets.set(n, n),
+    pauseMillis: 0,
+    hasLostLock: false
+  })
+  return [...steps, ...Array.from({ length: 8 }, (_, n) => forbidden(n))]
 }
 
 export const drawPlan = (seed: number) => {
