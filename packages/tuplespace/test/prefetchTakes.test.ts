@@ -37,7 +37,7 @@ it.each(cases)("64 takes ($which) with $name share their round trips", ({ templa
       })
     const writer = yield* FarStore.openProcess(server)
     const taker = yield* FarStore.openProcess(FarStore.remote({ ...server, read }))
-    const templates = numbers.map(templateOf)
+    const templates = numbers.map<unknown>(templateOf)
     yield* taker.run(Effect.forEach(templates, prepare))
     yield* writer.run(Effect.forEach([...numbers, ...numbers], (n) => space.out([kindOf(n), n])))
     reads = 0
