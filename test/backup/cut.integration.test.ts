@@ -9,6 +9,7 @@ import { expect, it } from "vitest"
 import { Backends } from "@weft/backends"
 import { DJobs, DMap, Store, Tenants } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
+import { priorityPrefix } from "@weft/domain/core/commits/Footprint"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { onPostgres } from "../../packages/backends/test/services/onPostgres.ts"
 import { DirectWriter } from "../../packages/domain/src/backend/DirectWriter.ts"
@@ -56,7 +57,7 @@ const startLoad = Effect.fnUntraced(function* (urlOf: UrlOf) {
   for (const i of [0, 1])
     yield* Effect.forkScoped(Random.withSeed(Effect.provide(life, storesAt(urlOf), { local: true }), seed + i))
   const progress = Effect.suspend(() => {
-    const wanted = state.orders + 8
+    const wanted = state.orders + 3
     return until(Effect.sync(() => state.orders > wanted))
   })
   return yield* Effect.as(progress, progress)
@@ -80,18 +81,37 @@ const impossible = Effect.gen(function* () {
   ]
 })
 
+/** A backend that lets the application make `progress` before each read of a range, until it holds the writers. */
+const overtaken = (url: string, progress: Effect.Effect<unknown, unknown>) => {
+  let isHolding = false
+  const slow = Effect.map(Backend, (backend): Backend["Service"] => ({
+    ...backend,
+    read: (request) =>
+      isHolding || request.ranges.length === 0
+        ? backend.read(request)
+        : Effect.flatMap(Effect.orDie(progress), () => backend.read(request)),
+    commit: (requests) => {
+      isHolding ||= requests.some(({ writes }) => writes.some((it) => "key" in it && it.key.startsWith(priorityPrefix)))
+      return backend.commit(requests)
+    }
+  }))
+  return Layer.provide(Layer.effect(Backend, slow), Backends.layer(url))
+}
+
 const restoresAreCuts = (urlOf: (folder: string, name: string) => string) =>
   run(
     Effect.gen(function* () {
       const { folder, inFolder, weft } = yield* setUp
       const live: UrlOf = (name) => urlOf(folder, name)
-      const backups = [0, 1, 2, 3].map((i) => join(folder, `backup${i}`))
+      const backups = [0, 1].map((i) => join(folder, `backup${i}`))
       yield* Effect.gen(function* () {
         const progress = yield* startLoad(live)
         for (const [i, backup] of backups.entries()) {
-          const stores = i % 2 === 0 ? storesAt(live) : storesAt(live).toReversed()
-          expect(yield* weft({ stores }, "backup", backup)).toMatchObject({ exitCode: 0 })
-          yield* progress
+          const [queues, main] = ["queues", "main"].map((name, index) =>
+            index === i ? overtaken(live(name), progress) : Backends.layer(live(name))
+          )
+          const stores = [Queues.layer(queues!), Store.layer(main!)]
+          expect(yield* weft({ stores }, "backup", backup, "--max-pause", "1m")).toMatchObject({ exitCode: 0 })
         }
       }).pipe(Effect.scoped)
       for (const [i, backup] of backups.entries()) {

@@ -10,16 +10,18 @@
  * (`SharedPriority.ts`). Every release obeys that, and removes the priority of a process that has died. A commit may
  * still slip through, which only costs another try.
  */
+import * as Duration from "effect/Duration"
 import * as Effect from "effect/Effect"
 import * as Latch from "effect/Latch"
-import * as Schedule from "effect/Schedule"
+import * as Scope from "effect/Scope"
 import * as Stream from "effect/Stream"
 import type { ChangeBuffer, Moment } from "../admin/backup/copyStore.ts"
 import { DirectWriter } from "../backend/DirectWriter.ts"
 import { unavailable } from "../backend/errors.ts"
-import { Footprint } from "../core/commits/Footprint.ts"
+import type { Write } from "../core/commits/Commit.ts"
+import { Footprint, priorityPrefix } from "../core/commits/Footprint.ts"
 import * as InboxCells from "../core/InboxCells.ts"
-import type { Key } from "../core/keys/Key.ts"
+import { encodePart, stampBytes } from "../core/keys/KeyCodec.ts"
 import type { Engine } from "../stm/engine/Engine.ts"
 import { Past } from "../stm/past/Past.ts"
 import { scan } from "../stm/store/scan.ts"
@@ -33,11 +35,13 @@ interface Copy {
   moment?: Moment | undefined
 }
 
-/** How often the backup tries again before it holds the writers. */
-const retriesWithoutHold = 2
+const triesWithoutHold = 3
 
-/** The copies take their changes only between two tries. */
-const betweenTries = Schedule.spaced("2 millis")
+/** The copies take their changes between two tries, and writers notice the hold. */
+const betweenTriesMillis = 2
+
+/** How long the backup tries to release the writers. They continue anyway when its lease ends. */
+const releaseMillis = 2_000
 
 /** SQL adds rows to the inbox without a new version, so a look reads those, too. */
 const lookAt = Effect.fnUntraced(function* ({ buffer, engine: { backend } }: Copy) {
@@ -69,30 +73,46 @@ const tryToCut = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>) {
   return isCut
 }, Effect.scoped)
 
-/** Holds the writers until it is interrupted. Fails if two stores refuse that, because a cut is unlikely then. */
-const holdWriters = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>) {
+/**
+ * Returns the function that writes or renews the priority cell of a store, until the scope closes. An engine would renew
+ * it by a timer, also between two looks, and so spoil each slow try. Writers extend its lease by twice `tryMillis`.
+ */
+const holdOf = Effect.fnUntraced(function* ({ buffer, engine: { backend } }: Copy) {
+  const writer = yield* DirectWriter.make(backend)
+  // With this stamp, transactions that have priority already go first, and later ones wait.
+  const key = priorityPrefix + stampBytes(buffer.version, 0) + encodePart(writer.client)
+  const commit = (write: Write) => writer.commit({ base: buffer.version, reads: [], writes: [write] })
+  yield* Effect.addFinalizer(() => Effect.ignore(Effect.timeout(commit({ _tag: "Delete", key }), releaseMillis)))
   const everything = new Footprint()
   everything.coverAll()
-  const refusals: Array<string> = []
-  const hold = Effect.fnUntraced(function* ({ engine: { sharedPriority }, label }: Copy) {
-    const holder: { sharedKey?: Key | undefined } = {}
-    yield* Effect.addFinalizer(() => Effect.sync(() => holder.sharedKey && sharedPriority.release(holder.sharedKey)))
-    const why = yield* Effect.match(sharedPriority.acquire(holder, everything), {
-      onSuccess: () => "the backup may only read. Give it a role that may write",
-      onFailure: ({ reason }) => reason.message
-    })
-    if (holder.sharedKey === undefined && refusals.push(`${label}: ${why}`) > 1)
-      return yield* unavailable(`The writers can't be held in two stores, such as ${refusals.toSorted()[0]}`)
-  })
-  yield* Effect.forEach(copies, hold, { concurrency: "unbounded" })
-  return yield* Effect.never
+  return (tryMillis: number) => commit({ _tag: "Set", key, value: everything.toValue(writer.client, tryMillis) })
+})
+
+/** Holds the writers until it has found a cut. Fails if two stores refuse that, because a cut is unlikely then. */
+const tryWithHold = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>, tryMillis: number) {
+  const scope = yield* Scope.fork(yield* Effect.scope, "parallel")
+  const holds = yield* Scope.provide(Effect.forEach(copies, holdOf), scope)
+  for (;;) {
+    const results = yield* Effect.forEach(holds, (hold) => Effect.result(hold(tryMillis)), { concurrency: "unbounded" })
+    const refusals = results.flatMap((it, i) =>
+      it._tag === "Failure" ? `${copies[i]!.label}: ${it.failure.reason.message}` : []
+    )
+    if (refusals.length > 1)
+      return yield* unavailable(
+        `The backup needs a role that may write, to hold the writers. It could not hold ${refusals[0]}`
+      )
+    if (yield* Effect.delay(tryToCut(copies), betweenTriesMillis)) return
+  }
 }, Effect.scoped)
 
 const findCut = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>, maxPauseMillis: number) {
-  const tries = (times?: number) =>
-    Effect.repeat(tryToCut(copies), { schedule: betweenTries, times, until: (isCut) => isCut })
-  if (yield* tries(retriesWithoutHold)) return
-  yield* Effect.timeoutOrElse(Effect.raceFirst(tries(), holdWriters(copies)), {
+  let tryMillis = 0
+  for (let i = 0; i < triesWithoutHold; i++) {
+    const [duration, isCut] = yield* Effect.timed(Effect.delay(tryToCut(copies), betweenTriesMillis))
+    if (isCut) return
+    tryMillis = Math.ceil(Duration.toMillis(duration))
+  }
+  yield* Effect.timeoutOrElse(tryWithHold(copies, tryMillis), {
     duration: maxPauseMillis,
     orElse: () => Effect.fail(unavailable(`Their writers did not stop within ${maxPauseMillis} ms. Raise --max-pause`))
   })

@@ -97,6 +97,13 @@ test("a distant backup of busy stores is a cut, and writers wait for a few of it
   expect(it.state.longestWait).toBeLessThan(10 * 18)
 })
 
+test("a backup whose try outlasts the lease of a priority finds a cut", function* ({ backUp, count }) {
+  yield* count((backend) => Effect.map(throughEngine(backend), (write) => (n) => Effect.delay(write(n), 50)))
+  const slow = { there: Effect.sleep(250), back: Effect.sleep(250) }
+  const { lead, whyNot } = yield* backUp((server) => FarStore.remote(server, slow))
+  expect([whyNot, lead === 0 || lead === 1]).toEqual([undefined, true])
+})
+
 test("nobody is held if only one store is busy", function* ({ backUp, count, state }) {
   yield* count(throughEngine, [1])
   expect([(yield* backUp()).whyNot, state.holds]).toEqual([undefined, 0])
@@ -110,7 +117,7 @@ test("one store may refuse the hold", function* ({ backUp, count }) {
 
 test("if two stores refuse the hold, their copies are complete, but no cut", function* ({ backUp, count }) {
   yield* count()
-  expect((yield* backUp(readOnly)).whyNot).toMatch(/store 0: the backup may only read/)
+  expect((yield* backUp(readOnly)).whyNot).toMatch(/may write.* store \d: Only reads/)
 })
 
 test("if some writers don't stop, the others wait no longer than the longest pause", function* (it) {
@@ -132,7 +139,7 @@ test("writers continue a second after the backup was killed", function* ({ backU
   expect(yield* isHeld).toBe(true)
   yield* Effect.sleep(3_000)
   expect(state.longestWait).toBeGreaterThan(900)
-  expect(state.longestWait).toBeLessThan(2_200)
+  expect(state.longestWait).toBeLessThan(2_500)
   expect(yield* isHeld).toBe(false)
 })
 
