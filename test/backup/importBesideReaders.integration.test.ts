@@ -197,7 +197,7 @@ const withMap = Effect.gen(function* () {
   return { hooks, importer, importHalf, importWhole, reader, text }
 })
 
-const firstSnapshot = Effect.map(Stream.runHead(map.follow()), (it) => (Option.getOrThrow(it) as any).entries)
+const firstSnapshot = Effect.map(Stream.runHead(map.follow()), (it) => Reflect.get(Option.getOrThrow(it), "entries"))
 
 it.each([
   ["a stream", Stream.runCollect(map.stream())],
