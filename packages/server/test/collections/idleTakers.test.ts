@@ -17,6 +17,9 @@ const offer = (count: number) => api.mails.offerAll(Array.range(1, count))
 /** The wait of a client that never sends its take. The cast is needed, because only a server can reach that wait. */
 const deadTaker = () => (api.mails as any).wakeUps.untilReady(1) as Effect.Effect<void, unknown, Store>
 
+/** Without batches, each take is a request. */
+const alone = { state: () => ({}) }
+
 type Row = [string, Effect.Effect<unknown, unknown, Collections.Remote>, Effect.Effect<unknown, unknown, Store>, number]
 
 it.each<Row>([
@@ -31,18 +34,22 @@ it.each<Row>([
   ["priorities", urgent.take, Effect.forEach([1, 2, 3], (priority) => api.urgent.offer(0, { priority })), 3]
 ])("%s: only the takers that get items call the server", async (_, take, offers, served) => {
   for (const storeMillis of [undefined, 0.1])
-    await withApi(api, function* ({ connect, local, serve }) {
-      yield* serve("a", storeMillis)
-      const { sent, start } = yield* connect("a")
-      const takers = yield* Effect.replicateEffect(start(take), served + 8)
-      yield* Effect.sleep("1 second")
-      sent.length = 0
-      yield* local(offers)
-      yield* Effect.sleep(200)
-      expect(takers.filter((taker) => taker.pollUnsafe()?._tag === "Success").length).toBe(served)
-      yield* Effect.sleep("1 second")
-      expect(sent.filter((tag) => tag.includes(".take")).length).toBe(served)
-    })
+    await withApi(
+      api,
+      function* ({ connect, local, serve }) {
+        yield* serve("a", storeMillis)
+        const { sent, start } = yield* connect("a")
+        const takers = yield* Effect.replicateEffect(start(take), served + 8)
+        yield* Effect.sleep("1 second")
+        sent.length = 0
+        yield* local(offers)
+        yield* Effect.sleep(200)
+        expect(takers.filter((taker) => taker.pollUnsafe()?._tag === "Success").length).toBe(served)
+        yield* Effect.sleep("1 second")
+        expect(sent.filter((tag) => tag.includes(".take")).length).toBe(served)
+      },
+      alone
+    )
 })
 
 it("dead takers delay an item only once, however many they are", () =>

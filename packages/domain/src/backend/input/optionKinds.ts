@@ -21,7 +21,7 @@ export const optionKinds: ReadonlyMap<string, OptionKind> = new Map([
   ...kind(
     "true or false",
     Predicate.isBoolean,
-    "ahead allowAnyone allowLoss audit dryRun escalate force rawStore readOnly readyWithoutStore replace reverse skipBackoff skipPermissions traces values"
+    "ahead allowAnyone allowLoss audit dryRun escalate force ordered rawStore readOnly readyWithoutStore replace reverse skipBackoff skipPermissions traces values"
   ),
   ...kind('true, false or "perPartition"', (value) => Predicate.isBoolean(value) || value === "perPartition", "unique"),
   ...kind("a string", Predicate.isString, "label owner"),

@@ -51,21 +51,21 @@ export class HeldId {
   readonly id: CallId
   /** When the call began, which tells later whether the servers may have evicted its stored outcome. */
   readonly sinceMillis: number
-  readonly #ids: CallIds
-  #holders = 1
+  private readonly ids: CallIds
+  private holders = 1
 
   constructor(ids: CallIds, sinceMillis: number) {
-    this.#ids = ids
+    this.ids = ids
     this.id = ids.next()
     this.sinceMillis = sinceMillis
   }
 
   hold(): this {
-    this.#holders++
+    this.holders++
     return this
   }
 
   release(): void {
-    if (--this.#holders === 0) this.#ids.release(this.id)
+    if (--this.holders === 0) this.ids.release(this.id)
   }
 }
