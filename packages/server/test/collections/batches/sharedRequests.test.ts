@@ -283,10 +283,17 @@ describe("a query in a batch", () => {
       expect([millis < 30, yield* Fiber.joinAll(first)]).toEqual([true, Array.range(0, 5)])
     }))
 
-  it("runs once if all are slow", () =>
+  it("runs once if all take a moment", () =>
     withClient(function* ({ measure }) {
-      const { requests } = yield* measure(together((n) => remote.look({ n, extra: 300 })))
+      const { requests } = yield* measure(together((n) => remote.look({ n, extra: 30 })))
       expect([new Set(runs), requests]).toEqual([new Set([1]), 5])
+    }))
+
+  it("soon goes alone if all are slow, so that little work is lost, and an interruption reaches it", () =>
+    withClient(function* ({ sent, start }) {
+      yield* start(together((n) => remote.look({ n, extra: 10_000 })))
+      yield* Effect.sleep(150)
+      expect(sent.filter((tag) => tag === "look.call")).toHaveLength(count)
     }))
 })
 

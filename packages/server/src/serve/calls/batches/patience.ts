@@ -17,20 +17,20 @@ const maxPeriods = 12
 
 /**
  * Ends when `progress` has stayed the same for a period and a round trip to the store, or after `maxPeriods`. The time
- * in which `isAtStore` is true counts as progress.
+ * in which `isExcused` is true counts as progress.
  */
 export const untilStalled = (
   store: StoreKey<any>,
   progress: () => number,
-  isAtStore: () => boolean = () => false,
+  isExcused: () => boolean,
   periods: number = maxPeriods
 ): AnyEffect<void> =>
   Effect.flatMap(store, ({ engine }) => {
     const before = progress()
     const roundTrip = Effect.ignore(outsideTransactions(engine.retryingReads.read({ keys: [], ranges: [] })))
     return Effect.flatMap(Effect.andThen(period, roundTrip), () =>
-      periods > 1 && (progress() > before || isAtStore())
-        ? untilStalled(store, progress, isAtStore, periods - 1)
+      periods > 1 && (progress() > before || isExcused())
+        ? untilStalled(store, progress, isExcused, periods - 1)
         : Effect.void
     )
   })

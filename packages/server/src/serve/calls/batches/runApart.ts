@@ -11,7 +11,6 @@ import * as Context from "effect/Context"
 import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
-import * as Latch from "effect/Latch"
 import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 import { monotonicMillis, OnWait } from "@weft/domain/internal"
@@ -58,7 +57,7 @@ export const apartRunner = (
       if (calls.length === 0) return Effect.succeed([])
       const traces = CallSpans.of(parent, spans, spanOptions)
       const results = calls.map(() => absent)
-      const [hasResult, done] = [Latch.makeUnsafe(), Deferred.makeUnsafe<void, unknown>()]
+      const done = Deferred.makeUnsafe<void, unknown>()
       const ended = new Set<number>()
       const clock = parent.getRef(Clock.Clock)
       const [sinceMillis, isTooBusy] = [monotonicMillis(clock), busyLimit()]
@@ -67,7 +66,6 @@ export const apartRunner = (
         if (ended.has(index)) return
         ended.add(index)
         if ((length += text.length) <= maxBatchLength) results[index] = text
-        if (text !== absent) hasResult.openUnsafe()
         if (ended.size === calls.length) Deferred.doneUnsafe(done, Exit.void)
       }
       const call = (text: string, index: number): AnyEffect<string> => {
@@ -89,7 +87,12 @@ export const apartRunner = (
         return fiber.pollUnsafe() === undefined ? [fiber] : []
       })
       // A slow call holds up nobody until another has ended. A call for a lock waits only for the store.
-      const stalled = () => Effect.andThen(hasResult.await, () => untilStalled(member.store!, () => ended.size))
+      const stalled = () =>
+        untilStalled(
+          member.store!,
+          () => ended.size,
+          () => ended.size === 0
+        )
       const isBounded = Deferred.isDoneUnsafe(done) || isLock || operation.isKeepAlive === true
       const all = isBounded ? Deferred.await(done) : Effect.raceFirst(Deferred.await(done), stalled())
       return Effect.onExitPrimitive(
