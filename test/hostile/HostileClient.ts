@@ -23,7 +23,7 @@ import { Store } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import type { Prng } from "@weft/domain/testing/Prng"
 import { toData } from "@weft/tuplespace/internal/client"
-import { batchTag, withBatchRpc } from "../../packages/server/src/collections/batches/batches.ts"
+import { batchTag, sharingOf, withBatchRpc } from "../../packages/server/src/collections/batches/batches.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { fieldsOf } from "../../packages/server/src/protocol/calls/payloads.ts"
 import { orderHeader } from "../../packages/server/src/protocol/calls/callOrder.ts"
@@ -163,8 +163,10 @@ export const makeRequests = Effect.fnUntraced(function* (
     }
   })
   const batchable = new Set(
-    members.flatMap(([tag, { table }]) =>
-      Object.keys(table).flatMap((name) => (table[name]!.batchBy ? `${tag}.${name}` : []))
+    members.flatMap(([tag, member]) =>
+      Object.entries(member.table).flatMap(([name, operation]) =>
+        sharingOf(member, operation) ? `${tag}.${name}` : []
+      )
     )
   )
   /** A batch with calls of `tag`, some of which may be damaged, or no JSON. */
@@ -174,7 +176,9 @@ export const makeRequests = Effect.fnUntraced(function* (
       prng.chance(0.1) ? prng.pick(words) : JSON.stringify(prng.chance(0.1) ? damaged(payload, prng) : payload)
     )
     const tagOfCalls = prng.chance(0.9) ? tag : prng.pick([batchTag, tag.replace(/\w+$/, "__proto__"), prng.pick(tags)])
-    return { ...request(batchTag, encoded(batchTag, { tag: tagOfCalls, calls })), tagOfCalls }
+    const operations = calls.map(() => (prng.chance(0.1) ? prng.pick(words) : tag.slice(tag.indexOf(".") + 1)))
+    const payload = { tag: tagOfCalls, calls, ...(prng.chance(0.9) && { operations }) }
+    return { ...request(batchTag, encoded(batchTag, payload)), tagOfCalls }
   })
   let position = 0
   const order = prng.shuffle(tags)

@@ -1,16 +1,23 @@
 /** Each role makes each call of a server, in each form. `calls.ts` has the laws. */
-import { Effect, Redacted, Schema } from "effect"
+import { Effect, Option, Redacted, Schema } from "effect"
 import type * as Rpc from "effect/rpc/Rpc"
 import { expect, it } from "vitest"
 import { DCounter, Store } from "@weft/domain"
 import { Stamp } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { JsonCodec } from "@weft/domain/internal"
+import { StoreError } from "@weft/domain/StoreError"
 import * as Login from "@weft/server/Login"
 import { permissions } from "@weft/server/Permissions"
 import { TupleSpace } from "@weft/tuplespace"
 import { toData } from "@weft/tuplespace/internal/client"
-import { batchTag, withBatchRpc } from "../../packages/server/src/collections/batches/batches.ts"
+import {
+  absent,
+  batchTag,
+  failed,
+  sharingOf,
+  withBatchRpc
+} from "../../packages/server/src/collections/batches/batches.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { fieldsOf } from "../../packages/server/src/protocol/calls/payloads.ts"
 import { sessionsTag } from "../../packages/server/src/protocol/calls/sessionHeaders.ts"
@@ -29,9 +36,22 @@ const api = { ...known, ...shared, other: DCounter.make("other") }
 const { group, served } = planOf(api)
 const rpcs: ReadonlyArray<Rpc.AnyWithProps> = [...withBatchRpc(group).requests.values(), ...rawRpcs.requests.values()]
 
-const operations = served.flatMap(([member, { table }]) =>
-  member === "other" ? [] : Object.entries(table).map(([name, operation]) => ({ tag: `${member}.${name}`, operation }))
+const operations = served.flatMap(([key, member]) =>
+  Object.entries(key === "other" ? {} : member.table).map(([name, operation]) => {
+    const isBatched = key in api && sharingOf(member, operation) !== undefined
+    return { tag: `${key}.${name}`, name, operation, isBatched }
+  })
 )
+
+const decodeError = Schema.decodeUnknownOption(Schema.fromJsonString(JsonCodec.of(StoreError)))
+
+/** The result of a batch has the error of its call. It has nothing for a call that the server could not decode. */
+const asOneCall = (call: string, batch: unknown) =>
+  Effect.flatMap(batch as Effect.Effect<ReadonlyArray<string>, unknown>, ([text = absent]) => {
+    if (text === absent && call === "{") return Effect.die("malformed")
+    const error = text.startsWith(failed) ? decodeError(text.slice(failed.length)) : Option.none()
+    return Option.isSome(error) ? Effect.fail(error.value) : Effect.succeed(text)
+  })
 
 it("the table has a row for each RPC of a server, and no other", () => {
   const tags = rpcs.map(({ _tag }) => rowOf(_tag)).filter((tag) => tag !== batchTag && !tag.startsWith("other."))
@@ -115,18 +135,20 @@ it.each(roles)("$name: each typed call, alone, in a batch, malformed, and after 
       expect(first.changed.some((each) => each.includes("weft.pipelines"))).toBe(role.meets.includes("session"))
       const violations: Array<string> = []
       let [n, seesData] = [1, false]
-      for (const { operation, tag } of operations) {
+      for (const { isBatched, name, operation, tag } of operations) {
         const fields = fieldsOf(operation.payload)
         const toJson = Schema.encodeUnknownSync(JsonCodec.of(Schema.Struct(fields)) as Schema.Codec<unknown, unknown>)
         const payload = () => typedPayloadOf(fields, `r${n}`)
         const alone = () => ({ headers: headersOf.alone(n) })
+        const inBatch = (call: string) =>
+          asOneCall(call, send(batchTag, { tag, calls: [call], operations: [name] }, alone()))
         const forms = {
           alone: () => send(tag, payload(), alone()),
           malformed: () => sendJson(tag, "malformed", alone()),
           "after an allowed call": () => send(tag, payload(), { headers: headersOf.later(n) }),
-          ...(operation.batchBy !== undefined && {
-            "in a batch": () => send(batchTag, { tag, calls: [JSON.stringify(toJson(payload()))] }, alone()),
-            "malformed, in a batch": () => send(batchTag, { tag, calls: ["{"] }, alone())
+          ...(isBatched && {
+            "in a batch": () => inBatch(JSON.stringify(toJson(payload()))),
+            "malformed, in a batch": () => inBatch("{")
           })
         }
         for (const [form, call] of Object.entries(forms)) {

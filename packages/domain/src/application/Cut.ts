@@ -37,6 +37,9 @@ interface Copy {
 
 const triesWithoutHold = 3
 
+/** No hold stops `add_job`, so holding the writers for longer would only harm them. */
+const maxSpoiledByInboxes = 5
+
 /** The copies take their changes between two tries, and writers notice the hold. */
 const betweenTriesMillis = 2
 
@@ -59,7 +62,7 @@ const lookAt = Effect.fnUntraced(function* ({ buffer, engine: { backend } }: Cop
 /** Without a commit, the inbox can only grow. */
 const isSame = (a: Moment, b: Moment): boolean => a.version === b.version && a.inbox.length === b.inbox.length
 
-/** Returns whether it has found a cut, and has given each copy its `moment`. */
+/** Gives each copy its `moment` if it finds a cut. Otherwise returns what has prevented that. */
 const tryToCut = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>) {
   const look = Effect.forEach(copies, lookAt, { concurrency: "unbounded" })
   const first = yield* look
@@ -68,9 +71,11 @@ const tryToCut = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>) {
   yield* Effect.addFinalizer(() => isOver.open)
   for (const copy of copies) copy.buffer.endAt(Effect.map(isOver.await, () => copy.moment?.version ?? Infinity))
   const second = yield* look
-  const isCut = (yield* look).filter((third, i) => !isSame(first[i]!, third)).length <= 1
-  if (isCut) copies.forEach((copy, i) => (copy.moment = second[i]))
-  return isCut
+  const third = yield* look
+  if (third.filter((each, i) => each.version !== first[i]!.version).length > 1) return "writers"
+  if (third.filter((each, i) => !isSame(first[i]!, each)).length > 1) return "inboxes"
+  copies.forEach((copy, i) => (copy.moment = second[i]))
+  return undefined
 }, Effect.scoped)
 
 /**
@@ -92,7 +97,7 @@ const holdOf = Effect.fnUntraced(function* ({ buffer, engine: { backend } }: Cop
 const tryWithHold = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>, tryMillis: number) {
   const scope = yield* Scope.fork(yield* Effect.scope, "parallel")
   const holds = yield* Scope.provide(Effect.forEach(copies, holdOf), scope)
-  for (;;) {
+  for (let spoiled = 0; spoiled < maxSpoiledByInboxes;) {
     const results = yield* Effect.forEach(holds, (hold) => Effect.result(hold(tryMillis)), { concurrency: "unbounded" })
     const refusals = results.flatMap((it, i) =>
       it._tag === "Failure" ? `${copies[i]!.label}: ${it.failure.reason.message}` : []
@@ -101,15 +106,20 @@ const tryWithHold = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>, tr
       return yield* unavailable(
         `The backup needs a role that may write, to hold the writers. It could not hold ${refusals[0]}`
       )
-    if (yield* Effect.delay(tryToCut(copies), betweenTriesMillis)) return
+    const obstacle = yield* Effect.delay(tryToCut(copies), betweenTriesMillis)
+    if (obstacle === undefined) return
+    if (obstacle === "inboxes") spoiled++
   }
+  return yield* unavailable(
+    "SQL kept adding jobs to several stores, which a backup can't hold. Back up from closer to the database, or at a quieter time"
+  )
 }, Effect.scoped)
 
 const findCut = Effect.fnUntraced(function* (copies: ReadonlyArray<Copy>, maxPauseMillis: number) {
   let tryMillis = 0
   for (let i = 0; i < triesWithoutHold; i++) {
-    const [duration, isCut] = yield* Effect.timed(Effect.delay(tryToCut(copies), betweenTriesMillis))
-    if (isCut) return
+    const [duration, obstacle] = yield* Effect.timed(Effect.delay(tryToCut(copies), betweenTriesMillis))
+    if (obstacle === undefined) return
     tryMillis = Math.ceil(Duration.toMillis(duration))
   }
   yield* Effect.timeoutOrElse(tryWithHold(copies, tryMillis), {

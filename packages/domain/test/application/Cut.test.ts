@@ -168,15 +168,16 @@ test("a replica that lags does not pass for a quiet store", function* ({ backUp,
   expect([whyNot, lead === 0 || lead === 1]).toEqual([undefined, true])
 })
 
-test("rows that SQL adds to the inboxes are part of the cut", function* ({ backUp }) {
+/** Adds this many rows to each inbox, one a millisecond. */
+const addRows = Effect.fnUntraced(function* (count: number) {
   const rows = [0, 0]
   const add = (i: number) =>
     Effect.delay(
       Effect.sync(() => rows[i]!++),
       1
     )
-  yield* Effect.forkScoped(Effect.replicateEffect(Effect.andThen(add(0), add(1)), 150))
-  const withRows: Connect = (server, i) => {
+  yield* Effect.forkScoped(Effect.replicateEffect(Effect.andThen(add(0), add(1)), count))
+  return ((server, i) => {
     const entries = () =>
       Array.from({ length: rows[i]! }, (_, n) => ({
         key: InboxCells.rowKey("jobs", "waiting", encode([n])),
@@ -187,8 +188,18 @@ test("rows that SQL adds to the inboxes are part of the cut", function* ({ backU
         request.ranges[0]?.start === InboxCells.all.start ? { ...reply, ranges: [entries()] } : reply
       )
     return FarStore.uncached({ ...server, read }, { there: jitter, back: jitter })
-  }
-  const { copies, whyNot } = yield* backUp(withRows)
+  }) satisfies Connect
+})
+
+test("if SQL keeps adding rows, the backup soon lets the writers go on", function* ({ backUp, count, state }) {
+  yield* count()
+  expect((yield* backUp(yield* addRows(20_000))).whyNot).toMatch(/SQL kept adding jobs/)
+  yield* Effect.sleep(100)
+  expect(state.longestWait).toBeLessThan(1_000)
+})
+
+test("rows that SQL adds to the inboxes are part of the cut", function* ({ backUp }) {
+  const { copies, whyNot } = yield* backUp(yield* addRows(100))
   const counts = copies.map((all) => all.filter(({ key }) => key.startsWith(InboxCells.all.start)).length)
-  expect([whyNot, counts]).toEqual([undefined, [150, 150]])
+  expect([whyNot, counts]).toEqual([undefined, [100, 100]])
 })

@@ -5,6 +5,8 @@ import { Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
 import { DCounter, DJobs, DMap, DQueue, DSet, Lock, Store, Tx } from "@weft/domain"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
+import { unavailable } from "@weft/domain/internal/errors"
+import type { StoreError } from "@weft/domain/StoreError"
 import * as WeftWorkflow from "@weft/domain/effect/WeftWorkflow"
 import * as StoreTupleSpace from "@weft/tuplespace/StoreTupleSpace"
 import { any } from "@weft/tuplespace/TupleSpace"
@@ -27,11 +29,12 @@ const counters = DCounter.byKey("counters", { key: Int })
 let runs: Array<number> = []
 
 /** `extra` is a pause in milliseconds, or else what the body does. */
-const payload = { n: Int, extra: Schema.Union([Int, Schema.Literals(["fail", "die", "yield"])]) }
+const payload = { n: Int, extra: Schema.Union([Int, Schema.Literals(["fail", "down", "die", "yield"])]) }
 const body = ({ extra, n }: Schema.Struct.Type<typeof payload>) =>
-  Effect.suspend((): Effect.Effect<unknown, "failed"> => {
+  Effect.suspend((): Effect.Effect<unknown, "failed" | StoreError> => {
     runs[n] = (runs[n] ?? 0) + 1
     if (extra === "fail") return Effect.fail("failed")
+    if (extra === "down") return Effect.fail(unavailable("another store is down"))
     if (extra === "yield") return Effect.replicateEffect(Effect.yieldNow, 3)
     return extra === "die" ? Effect.die("died") : extra > 0 ? Effect.sleep(extra) : Effect.void
   })
@@ -160,6 +163,17 @@ describe.each(takes)("takes from $name", ({ put, take }) => {
   )
 })
 
+it("takes with different templates fetch together", () =>
+  withClient(
+    function* ({ local, measure }) {
+      yield* local(Effect.forEach(Array.range(0, 2 * count), (n) => api.space.out([n])))
+      yield* measure(together((n) => remote.space.takeAll([count + n])))
+      const { millis, result } = yield* measure(together((n) => remote.space.takeAll([n])))
+      expect([result, millis < 10 * 50]).toEqual([all.map((n) => [[n]]), true])
+    },
+    { storeMillis: 50 }
+  ))
+
 it("a take in a group whose result its client can't read gives back its item", () =>
   withClient(function* ({ connect, local }) {
     const picky = { coded: codedQueue((n) => (n === 9 ? JSON.parse("{") : n)) }
@@ -274,6 +288,12 @@ describe("a query in a batch", () => {
     withClient(function* ({ measure }) {
       const { requests, result } = yield* measure(together((n) => Effect.flip(remote.look({ n, extra: "fail" }))))
       expect([new Set(result), new Set(runs), requests]).toEqual([new Set(["failed"]), new Set([1]), 5])
+    }))
+
+  it("does not fail with the outage of another one", () =>
+    withClient(function* ({ use }) {
+      const results = yield* use(together((n) => Effect.isSuccess(remote.look({ n, extra: n === 9 ? "down" : 0 }))))
+      expect(results).toEqual(all.map((n) => n !== 9))
     }))
 
   it("does not wait for a slow one", () =>

@@ -151,7 +151,14 @@ const base = new Collection<Tuple>({
 })
 
 // The model's stores have no schemas. All values count as written by this process.
-const fence = { key: "", cell: undefined, refusal: undefined, firstSchema: undefined, renew: Effect.void }
+const fence = {
+  key: "",
+  cell: undefined,
+  whole: { revision: undefined, upTo: 0 },
+  refusal: undefined,
+  firstSchema: undefined,
+  renew: Effect.void
+}
 const timeToLive: any = { millis: Infinity, isOutdated: false }
 const ownSchema = {
   number: 1,

@@ -15,7 +15,7 @@ import {
   sharesContent
 } from "@weft/domain/internal"
 import { typedErrorWithoutSecrets } from "@weft/domain/internal/client"
-import { absent, type BatchPayload, batchRefused, sharingOf } from "../../../collections/batches/batches.ts"
+import { type BatchPayload, batchRefused, sharingOf } from "../../../collections/batches/batches.ts"
 import type { Call, Member } from "../../../collections/Kind.ts"
 import type { CallId } from "../../../protocol/calls/callId.ts"
 import { writes } from "../../../protocol/calls/Mode.ts"
@@ -55,10 +55,10 @@ export interface GroupCalls {
     | ((payload: unknown, next: AnyEffect<Outcome<unknown>>) => AnyEffect<Outcome<unknown>>)
     | undefined
   /**
-   * Concurrent takes would find the same item, so each begins only in its turn. For a take, returns what must precede it
-   * then, in a subgroup that begins with the call `from`.
+   * Equal takes would all find the same item, so each begins only in its turn. If a call repeats a take of the subgroup
+   * that begins with the call `from`, returns what must precede it then.
    */
-  beforeTake?(index: number, from: number): AnyEffect<unknown> | undefined
+  beforeRepeatedTake?(index: number, from: number): AnyEffect<unknown> | undefined
   /** Returns what the branch of a call has taken, for a requeue. */
   takenBy?(branch: Attempt, index: number): string
   /** If the last run of a call has found that its client must try again, returns the data that has changed. */
@@ -134,15 +134,15 @@ export const callsOfCollection = (tag: string, member: Member) => {
     const decode = (index: number) => own[index]?.decode(calls[index]!) ?? Effect.fail(batchRefused)
     // On a store of this host, a prefetch costs more than it saves.
     const isDistant = Context.getUnsafe(fiber.context, member.store!).capabilities.reach === "network"
-    const isTake = (index: number) => own[index]?.operation.mode === "take" && calls[index] !== absent
-    /** The payload of each take, by its operation and text. */
-    const decoded = new Map<string, unknown>()
-    const decodeTake = (index: number) => {
-      const key = operations[index]! + calls[index]!
-      return decoded.has(key)
-        ? Effect.succeed(decoded.get(key))
-        : Effect.mapEager(decode(index), (it) => decoded.getOrInsert(key, it))
-    }
+    /** For each take, a text that equal ones share. */
+    const takes = calls.map((text, i) => (own[i]?.operation.mode === "take" && text ? operations[i] + text : undefined))
+    const repeats = (index: number, from: number) =>
+      takes[index] !== undefined && takes.indexOf(takes[index], from) < index
+    const decoded = new Map<string | undefined, unknown>()
+    const decodeTake = (index: number) =>
+      decoded.has(takes[index])
+        ? Effect.succeed(decoded.get(takes[index]))
+        : Effect.mapEager(decode(index), (payload) => decoded.getOrInsert(takes[index], payload))
     return {
       texts: calls,
       isFunction: false,
@@ -150,7 +150,7 @@ export const callsOfCollection = (tag: string, member: Member) => {
       timeoutMillis: Infinity,
       isSecret: hasSecrets,
       labelOf: (index) => own[index]?.label ?? tag,
-      decode: (index) => (isTake(index) ? decodeTake(index) : decode(index)),
+      decode: (index) => (takes[index] === undefined ? decode(index) : decodeTake(index)),
       run: (payload, index) => {
         const call = (runs[index] = newCall())
         call.pipelined = request.pipelined
@@ -159,16 +159,16 @@ export const callsOfCollection = (tag: string, member: Member) => {
       },
       encode: (outcome, index) => own[index]!.encode(outcome),
       dependsOn: sharesContent,
-      beforeTake: (index, from) => {
-        if (!isTake(index)) return undefined
+      beforeRepeatedTake: (index, from) => {
+        if (!repeats(index, from)) return undefined
         const prefetch = isDistant ? own[index]!.operation.prefetch : undefined
-        if (prefetch === undefined || own.some((row, i) => i >= from && i < index && row === own[index] && isTake(i)))
-          return Effect.void
-        const indexes = own.flatMap((row, i) => (i >= index && row === own[index] && isTake(i) ? i : []))
+        if (prefetch === undefined) return Effect.void
+        const indexes = takes.flatMap((take, i) => (i >= from && take && own[i] === own[index] ? i : []))
+        if (indexes.find((i) => repeats(i, from)) !== index) return Effect.void
         // A take that can't be prefetched fails by itself.
         return Effect.ignore(Effect.flatMap(Effect.forEach(indexes, decodeTake), (all) => prefetch(all, newCall())))
       },
-      takenBy: (branch, index) => (isTake(index) ? (runs[index]!.taken ?? takenTextOf(branch)) : ""),
+      takenBy: (branch, index) => (takes[index] === undefined ? "" : (runs[index]!.taken ?? takenTextOf(branch))),
       missOf: (index) => runs[index]?.miss
     }
   }

@@ -247,7 +247,8 @@ export class Subgroup {
       this.fibers[index] = fiber
       if (calls.texts[from + index] === absent) return Effect.map(this.turn(index), () => this.add(index, absent))
       // Bodies that pause and share a key would all run again in each subgroup, so they begin in their turn, too.
-      const first = calls.beforeTake?.(from + index, from) ?? (group.wastedRuns > calls.texts.length && Effect.void)
+      const first =
+        calls.beforeRepeatedTake?.(from + index, from) ?? (group.wastedRuns > calls.texts.length && Effect.void)
       return first ? Effect.flatMapEager(this.turn(index), () => Effect.flatMapEager(first, begin)) : begin()
     })
     const next = () => {

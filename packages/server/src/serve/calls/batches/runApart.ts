@@ -14,7 +14,7 @@ import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import type * as Scope from "effect/Scope"
 import { monotonicMillis, OnWait } from "@weft/domain/internal"
-import { hasCode, isOutage } from "@weft/domain/internal/errors"
+import { hasCode } from "@weft/domain/internal/errors"
 import { refusals } from "../../../auth/refusals.ts"
 import { reportDenial } from "../../../auth/withRefusals.ts"
 import { absent, type BatchPayload, maxBatchLength } from "../../../collections/batches/batches.ts"
@@ -57,7 +57,7 @@ export const apartRunner = (
       if (calls.length === 0) return Effect.succeed([])
       const traces = CallSpans.of(parent, spans, spanOptions)
       const results = calls.map(() => absent)
-      const done = Deferred.makeUnsafe<void, unknown>()
+      const done = Deferred.makeUnsafe<void>()
       const ended = new Set<number>()
       const clock = parent.getRef(Clock.Clock)
       const [sinceMillis, isTooBusy] = [monotonicMillis(clock), busyLimit()]
@@ -79,11 +79,7 @@ export const apartRunner = (
         // Transactions are faster if they have the same context. The cast is right, because that has all services.
         const context = isLock ? Context.add(parent.context, OnWait, () => end(index, absent)) : parent.context
         const fiber = Effect.runForkWith(context as Context.Context<any>)(Effect.suspend(() => call(text, index)))
-        fiber.addObserver((exit) => {
-          // An outage concerns all calls. The client retries their batch, perhaps at another server.
-          if (Exit.isFailure(exit) && isOutage(Cause.squash(exit.cause))) Deferred.doneUnsafe(done, exit)
-          else end(index, Exit.isSuccess(exit) ? exit.value : absent)
-        })
+        fiber.addObserver((exit) => end(index, Exit.isSuccess(exit) ? exit.value : absent))
         return fiber.pollUnsafe() === undefined ? [fiber] : []
       })
       // A slow call holds up nobody until another has ended. A call for a lock waits only for the store.
