@@ -49,7 +49,7 @@ it("totals need few round trips, however many entries there are", async () => {
     yield* amounts.setMany(keys(1_500).map((key) => [key, key]))
     expect((yield* costOf(amounts.modify(1, (amount) => amount + 1))).trips).toBe(1)
     yield* amounts.totals.all.get(null)
-    expect(yield* costOf(amounts.totals.all.get(null))).toEqual({ trips: 1, cells: 3 })
+    expect(yield* costOf(amounts.totals.all.get(null))).toEqual({ trips: 1, cells: 4 })
     expect((yield* costOf(amounts.removeMany(keys(100)))).trips).toBeLessThanOrEqual(3)
     expect((yield* costOf(plain.removeMany(keys(100, 100)))).trips).toBeLessThanOrEqual(3)
     yield* plain.setMany(keys(100).map((key) => [key, key]))

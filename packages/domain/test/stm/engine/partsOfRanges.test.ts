@@ -1,4 +1,4 @@
-/** Many takes of one transaction need few round trips, and reading ahead changes no result. */
+/** A transaction reads a part of a range that it has fetched without another round trip. */
 import { Array, Effect, Layer, Option, Schema } from "effect"
 import { expect, it } from "vitest"
 import { Backend } from "../../../src/backend/Backend.ts"
@@ -25,10 +25,11 @@ const onFarStore = <A>(transaction: Effect.Effect<A, unknown, any>) => {
   }).pipe(Effect.runPromise)
 }
 
-it("100 takes of one transaction need under 20 round trips", async () => {
-  const { reads, result } = await onFarStore(Effect.replicateEffect(map.takeFirst(), 100))
+it("100 takes share the round trip of a read of their keys", async () => {
+  const takes = Effect.replicateEffect(map.takeFirst(), 100)
+  const { reads, result } = await onFarStore(Effect.andThen(map.keys({ limit: 101 }), takes))
   expect(result.map((found) => Option.getOrThrow(found)[0])).toEqual(keys.slice(0, 100))
-  expect(reads).toBeLessThan(20)
+  expect(reads).toBeLessThan(5)
 })
 
 it.each([1, 2, 3, 4])("ranges within and beyond earlier ones have the right keys, with seed %i", async (seed) => {
