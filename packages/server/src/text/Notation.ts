@@ -33,8 +33,10 @@ export interface Options extends Conventions {
  * - `decimalIfWhole` is weaker than `decimal`: `1,234` is a whole number only if its comma separates thousands.
  * - A date separator is shown by a date that shows an order. `31.01.2025` says nothing of `03/04/2025`.
  * - `type` and `isJson` are those of cells without a Schema.
+ * - `escapes` and `isBare` say that a table has a cell `\N`, or one without quotes.
  */
-type Topic = "decimal" | "decimalIfWhole" | "dateOrder" | DateSeparator | "currency" | "isMillis" | "type" | "isJson"
+type Topic = "decimal" | "decimalIfWhole" | "dateOrder" | DateSeparator | "currency" | "isMillis" | OfTables
+type OfTables = "type" | "isJson" | "mayBeList" | "isNoList" | `spelling of ${number}` | "escapes" | "isBare"
 
 export type DateSeparator = "-" | "/" | "."
 
@@ -44,6 +46,7 @@ export const mixed: unique symbol = Symbol.for("@weft/server/text/mixed")
 export class Notation {
   readonly given: Options
   private readonly shown = new Map<Topic, unknown>()
+  private readonly first = new Map<Topic, unknown>()
   /** The topics on which a reading depends. */
   private readonly asked = new Set<Topic>()
   private isOutdated = false
@@ -69,6 +72,7 @@ export class Notation {
   show(topic: Topic, seen: unknown): void {
     const before = this.shown.get(topic)
     if (before === seen || before === mixed) return
+    if (before === undefined) this.first.set(topic, seen)
     this.shown.set(topic, before === undefined ? seen : mixed)
     this.isOutdated ||= this.asked.has(topic)
   }
@@ -77,6 +81,11 @@ export class Notation {
   ask(topic: Topic): unknown {
     this.asked.add(topic)
     return this.shown.get(topic)
+  }
+
+  /** Whether the cells disagree, and this is not what the first one has shown. */
+  isOdd(topic: Topic, seen: unknown): boolean {
+    return this.shown.get(topic) === mixed && this.first.get(topic) !== seen
   }
 
   /** Whether a text was read in a way that later cells may have outdated. Only the texts since `forgetAnswers` count. */

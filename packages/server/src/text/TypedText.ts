@@ -56,11 +56,14 @@ export interface Field {
   readonly takes: () => { readonly null: boolean; readonly text: boolean; readonly secrets: boolean }
   /** Its own fields, if it is a struct. */
   readonly fields: () => ReadonlyArray<Field>
+  readonly hasRest: () => boolean
 }
 
 export interface Reader<A> {
   /** The fields of a struct or a class, or of all structs of a union. Empty for other Schemas. */
   readonly fields: ReadonlyArray<Field>
+  /** Whether a value may have other names besides, as a record does. */
+  hasRest(): boolean
   /** The fields that a value has or may have. It includes the keys of a record, and follows the value's own struct. */
   fieldsIn(json: unknown): ReadonlyArray<Field>
   /** Returns an input that changes only the parts of the stored JSON which `input` has. */
@@ -73,11 +76,14 @@ export interface Reader<A> {
   toJson(input: unknown, notation?: Notation): Result.Result<Schema.Json, Refusal>
 }
 
+const hasRest = (ast: SchemaAST.AST): boolean => structsOf(ast).some((each) => each.indexSignatures.length > 0)
+
 const fieldOf = (name: string, isRequired: boolean, types: ReadonlyArray<SchemaAST.AST>): Field => ({
   name,
   isRequired,
   takes: () => ({ null: types.some(takesNull), text: types.some(takesText), secrets: types.some(hasRedacted) }),
-  fields: () => fieldsOf(types)
+  fields: () => fieldsOf(types),
+  hasRest: () => types.some(hasRest)
 })
 
 const fieldsOf = (asts: ReadonlyArray<SchemaAST.AST>): ReadonlyArray<Field> => {
@@ -123,6 +129,7 @@ export const reader = <A>(schema: Schema.Codec<A, unknown>, learns = false): Rea
   const read = (input: unknown, notation = plain) => Result.flatMap(toJson(input, notation), decode)
   return {
     fields: fieldsOf([codec.ast]),
+    hasRest: () => hasRest(codec.ast),
     fieldsIn: (json) => fieldsIn(codec.ast, json),
     merge: (input, stored) => merged(codec.ast, input, stored),
     observe: (input, notation = new Notation()) => void convert(input, notation, true),

@@ -34,10 +34,12 @@ export const converterOf = memoize((ast: AST): Convert => {
 })
 
 const compile = (ast: AST): Convert => {
-  const [scalar, accepts] = [scalarOf(ast), acceptorOf(ast)]
+  const [scalar, accepts, isBytes] = [scalarOf(ast), acceptorOf(ast), hasLayer(ast, "Uint8Array")]
   const one: Convert = scalar === undefined ? compositeOf(ast) : (input, reading) => scalar(unwrapped(input), reading)
   const convert: Convert = (input, reading) => {
     if (input instanceof Kept) return input.json
+    if (isBytes && input instanceof Cell && /^0x(?:[\da-f]{2})+$/i.test(input.text))
+      return new Refusal("may be hexadecimal. Write base64, or if it is that, load JSON Lines", { text: input.text })
     return input instanceof Readings ? firstReading(input, (each) => one(each, reading), accepts) : one(input, reading)
   }
   if (!hasLayer(ast, "Redacted")) return convert

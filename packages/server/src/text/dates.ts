@@ -65,6 +65,8 @@ const inOrder = (text: string, parts: RegExpExecArray, reading: Reading): Day | 
     notation.show("dateOrder", shown)
     notation.show(separator, true)
   }
+  if (given === undefined && shown !== undefined && notation.isOdd("dateOrder", shown))
+    return new Refusal("has day and month in another order than an earlier cell. Write it like 2025-01-31", { text })
   const order = given ?? shown ?? (first === second ? "dmy" : notation.ask(separator) && notation.ask("dateOrder"))
   if (typeof order !== "string" && first <= 12)
     return new Refusal("is ambiguous: the day or the month may be first. Write it like 2025-01-31", {
@@ -83,7 +85,9 @@ const dayOf = (text: string, reading: Reading): readonly [Day | Refusal, string]
   const words = text.replace(yearAfterTime, "$1 $2 $4 $3").replace(weekday, "")
   const named = dayThenName.exec(words) ?? nameThenDay.exec(words)
   if (named === null) return [notADate(text), ""]
-  const { day, month, year } = named.groups!
+  const { day: first, month, year: last } = named.groups!
+  const isYearFirst = reading.notation.given.dateOrder === "ymd" && /^\d\d\W?[a-z]+\W?\d\d$/i.test(named[0])
+  const [day, year] = isYearFirst ? [last, first] : [first, last]
   const index = months.findIndex((name) => name.startsWith(month!.toLowerCase()))
   const full = index === -1 ? notADate(text) : yearOf(text, year!, reading)
   return [full instanceof Refusal ? full : [full, index + 1, Number(day)], words.slice(named[0].length)]

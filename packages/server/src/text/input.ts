@@ -8,8 +8,11 @@ export class Cell {
   readonly text: string
   /** That of its column. Default: that of the whole input. */
   readonly notation: Notation | undefined
+  /** The JSON that it overwrites. */
+  readonly stored: unknown
 
-  constructor(text: string, notation?: Notation) {
+  constructor(text: string, notation?: Notation, stored?: unknown) {
+    this.stored = stored
     this.text = text
     this.notation = notation
   }

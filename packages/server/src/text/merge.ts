@@ -8,6 +8,7 @@ import { acceptorOf } from "./decoder.ts"
 import { Cell, isObject, Kept, LongNumber, parseJson } from "./input.ts"
 import { fieldOf, literalsOf, someOf, structsOf } from "./layers.ts"
 import { Notation } from "./Notation.ts"
+import { Refusal } from "./Refusal.ts"
 
 type AST = SchemaAST.AST
 type Fields = Readonly<Record<string, unknown>>
@@ -39,6 +40,7 @@ const isSameMember = (struct: AST, input: Fields): boolean =>
 export const merged = (ast: AST | undefined, input: unknown, stored: unknown): unknown => {
   const fields = input instanceof EmptyCells ? input.fields : input
   if (input instanceof Cell && hasMask(input.text)) return unmasked(parseJson(input.text), stored) ?? input
+  if (fields instanceof Cell) return new Cell(fields.text, fields.notation, stored)
   if (!isObject(fields) || !isObject(stored)) return input
   const some = ast && someOf(ast)
   if (some !== undefined) return merged(some, input, stored["value"])
@@ -50,16 +52,24 @@ export const merged = (ast: AST | undefined, input: unknown, stored: unknown): u
   return withFields(structs, input, fields, stored)
 }
 
+const notNested = new Refusal("It names a part of a stored field, which needs a Schema. Write JSON in one column")
+
 const withFields = (structs: ReadonlyArray<SchemaAST.Objects>, input: unknown, fields: Fields, stored: unknown) => {
   if (!isObject(stored)) return input
   const own = structs.length > 1 ? structs.find((struct) => acceptorFor(struct)(stored)) : structs[0]
   if (structs.length > 1 && (own === undefined || !isSameMember(own, fields))) return input
   const kept = Object.keys(stored).flatMap((name) => (Object.hasOwn(fields, name) ? [] : [name]))
+  const isPath = (name: string) =>
+    own === undefined && kept.some((each) => name.startsWith(`${each}.`) && isObject(stored[each]))
   const all = Object.fromEntries([
     ...kept.map((name) => [name, new Kept(stored[name])]),
     ...Object.entries(fields).map(([name, part]) => [
       name,
-      Object.hasOwn(stored, name) ? merged(own && fieldOf(own, name), part, stored[name]) : part
+      Object.hasOwn(stored, name)
+        ? merged(own && fieldOf(own, name), part, stored[name])
+        : isPath(name)
+          ? notNested
+          : part
     ])
   ])
   return isEmpty(all) ? input : all

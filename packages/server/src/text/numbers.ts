@@ -31,11 +31,14 @@ const settle = (text: string, body: string, isWhole: boolean, { isObserving, not
   if (isObserving && isWhole && !body.endsWith("000")) notation.show("decimalIfWhole", hasPoint ? "comma" : "point")
   // JSON ends no fraction with a zero, and most thousands end with one.
   const isAsInJson = hasPoint && notation.given.prefersPoint === true && !isWhole && !body.endsWith("0")
-  const decimal = notation.ask("decimal") ?? (isAsInJson ? "point" : notation.ask("decimalIfWhole"))
+  const isFraction = isAsInJson && notation.ask("currency") === undefined
+  const decimal = notation.ask("decimal") ?? (isFraction ? "point" : notation.ask("decimalIfWhole"))
   if (decimal === "point" || decimal === "comma") return decimal
   const reason = "is ambiguous: its separator may mark thousands or a fraction. Write it like 1500 or 1.5"
   return new Refusal(reason, { text, option: "decimal" })
 }
+
+export const otherSeparators = "has other separators than an earlier cell of its column. Write all of them alike"
 
 const digitsOf = (text: string, body: string, isWhole: boolean, reading: Reading): string | undefined | Refusal => {
   const by = { point: digitsBy("point", body), comma: digitsBy("comma", body) }
@@ -48,7 +51,7 @@ const digitsOf = (text: string, body: string, isWhole: boolean, reading: Reading
   }
   const decimal = by.point === undefined ? "comma" : "point"
   if (reading.isObserving) reading.notation.show("decimal", decimal)
-  return by[decimal]
+  return reading.notation.isOdd("decimal", decimal) ? new Refusal(otherSeparators, { text }) : by[decimal]
 }
 
 /** A spreadsheet shows a number of 12 digits or more as 4.00638E+12, and saves only those digits. */
@@ -61,7 +64,7 @@ export const readDecimal = (text: string, isWhole: boolean, reading: Reading): s
   if (plainInteger.test(text)) return text
   if (plainFraction.test(text) && reading.notation.given.decimal !== "comma") {
     if (reading.isObserving) reading.notation.show("decimal", "point")
-    return text
+    return reading.notation.isOdd("decimal", "point") ? new Refusal(otherSeparators, { text }) : text
   }
   if (isWhole && shortened.test(text)) return lostDigits(text)
   const [, sign, body, exponent = ""] = signed.exec(text) ?? []

@@ -4,7 +4,7 @@ import type * as SchemaAST from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
 import { readInstant, readZoned } from "./dates.ts"
 import { readDuration } from "./durations.ts"
-import { epochPattern, readEpoch } from "./epochs.ts"
+import { dayInDigits, epochPattern, readEpoch } from "./epochs.ts"
 import { Cell, type Convert, isObject, LongNumber, mayBeThousands, type Reading, readingOf } from "./input.ts"
 import { idOf, jsonNodeOf, type Layer, layersOf, literalsOf, membersOf, representationOf } from "./layers.ts"
 import { readDecimal, toBigDecimal, toInteger, toNumber } from "./numbers.ts"
@@ -99,9 +99,11 @@ const instant: Convert = (input, reading) => {
   const own = input instanceof Cell ? readingOf(input, reading) : reading
   const digits = epochOf(input)
   if (digits === undefined) return spelledInstant(input, reading)
-  if (own.notation.given.timeUnit !== undefined) return then(readEpoch(digits, own), (at) => new Date(at).toISOString())
+  if (own.notation.given.timeUnit !== undefined)
+    return then(readEpoch(digits, false, own), (at) => new Date(at).toISOString())
   const reason = "is not a date. Write it like 2025-01-31 or 2025-01-31T14:30Z"
-  return new Refusal(reason, { text: digits, option: "timeUnit", isMismatch: digitsOf(input) !== undefined })
+  const option = dayInDigits.test(digits) ? undefined : "timeUnit"
+  return new Refusal(reason, { text: digits, option, isMismatch: digitsOf(input) !== undefined })
 }
 
 const instantAsNumber = spelled("a date", readInstant, wholeNumber)
@@ -110,7 +112,7 @@ const instantAsNumber = spelled("a date", readInstant, wholeNumber)
 const millis: Convert = (input, reading) => {
   const digits = epochOf(input)
   if (digits === undefined) return instantAsNumber(input, reading)
-  return readEpoch(digits, input instanceof Cell ? readingOf(input, reading) : reading)
+  return readEpoch(digits, true, input instanceof Cell ? readingOf(input, reading) : reading)
 }
 
 const infinite = new Map([
@@ -144,6 +146,13 @@ const durationAsText = spelled("a duration", (text, reading) =>
         nanos % nanosPerMilli === 0n ? `${nanos / nanosPerMilli} millis` : `${nanos} nanos`
       )
 )
+
+const durationAsMillis: Convert = (input, reading) => {
+  const { notation } = input instanceof Cell ? readingOf(input, reading) : reading
+  const nanos = { s: 1e9, ms: undefined, us: 1e3, ns: 1 }[notation.given.timeUnit ?? "ms"]
+  const amount = anyNumber(input, reading)
+  return typeof amount === "number" && nanos !== undefined ? Math.round(amount * nanos) / 1e6 : amount
+}
 
 /** A spreadsheet saves these in the language of its user. */
 const booleans = new Map([
@@ -198,6 +207,7 @@ const convertersByDecoder = new Map(
       [exact("a whole number", true, toInteger), Schema.BigInt, Schema.BigIntFromString],
       [exact("a number", false, toBigDecimal), Schema.BigDecimal, Schema.BigDecimalFromString],
       [numberAsText, Schema.NumberFromString],
+      [durationAsMillis, Schema.DurationFromMillis],
       [durationAsText, Schema.DurationFromString]
     ] as const
   ).flatMap(([convert, ...schemas]) =>

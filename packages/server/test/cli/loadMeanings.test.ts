@@ -43,6 +43,29 @@ describe("--overwrite", () => {
     expect(valuesOf(await loaded(map, 'key,value\na,"{""x"":6}"', "--overwrite"))).toEqual([{ x: 6 }])
   })
 
+  it("keeps the types of a value without a Schema, and adds no name beside a nested one", async () => {
+    const { loaded, on, refused } = loading()
+    const map = mapOf(S.Json)
+    const to = { city: "Graz" }
+    await on(map.set("a", { zip: "10115", v: "1.5", is: "true", n: "n/a", m: 5, to }))
+    expect(valuesOf(await loaded(map, "key,zip,v,is,n,m\na,10117,1.6,true,1,5\nb,20095,,,2,x", "--overwrite"))).toEqual(
+      [
+        { zip: "10117", v: "1.6", is: "true", n: 1, m: 5, to },
+        { zip: "20095", n: 2, m: "x" }
+      ]
+    )
+    expect(await refused(map, "key,to.city\na,Wien", "--overwrite")).toContain("JSON in one column")
+  })
+
+  it("keeps the rest of a struct", async () => {
+    const { loaded, on } = loading()
+    const Open = S.StructWithRest(S.Struct({ n: S.Array(S.Int) }), [S.Record(S.String, S.Array(S.Int))])
+    const [top, inner] = [mapOf(Open), DMap.make("inner", { key: S.String, value: S.Struct({ in: Open }) })]
+    await on(Effect.andThen(top.set("a", { n: [1], x: [2] }), inner.set("a", { in: { n: [1], x: [2] } })))
+    expect(await loaded(top, "key,n\na,[5]", "--overwrite")).toEqual([["a", { n: [5], x: [2] }]])
+    expect(await loaded(inner, "key,in.n\na,[5]", "--overwrite")).toEqual([["a", { in: { n: [5], x: [2] } }]])
+  })
+
   it.each([[[]], [["--decoded"]]])("keeps a field whose Schema has code: %j", async (flags) => {
     const { loaded, module, on } = loading()
     const flip = SchemaGetter.transformEffect((text: string) =>
@@ -130,6 +153,54 @@ it("gives a column without a Schema one type, wherever the telling cell is", asy
     phone: "555 123 456"
   })
   expect(await refused(map, "key,n\nc,1.000\nd,2.500")).toContain("--decimal")
+})
+
+const Note = S.Struct({ s: S.NullOr(S.String), n: S.optionalKey(S.Int) })
+const filler = (row: (i: number) => string) =>
+  Array.from({ length: 9 }, (_, i) => row(i).replace("@", "x".repeat(20_000))).join("\n")
+
+/** The first values, or a part of the refusal. */
+it.each<[string, S.Codec<any, any>, string, string, ReadonlyArray<unknown> | string]>([
+  ["lists", S.Json, 'key,v\na,7\nb,"1,2"', "", [{ v: "7" }, { v: "1,2" }]],
+  ["long lists", S.Json, "key;v\na;101,102,103", "", [{ v: "101,102,103" }]],
+  ["no lists", S.Json, 'key,v\na,"1,2"\nb,"1,05"', "", [{ v: 1.2 }, { v: 1.05 }]],
+  ["no lists, by option", S.Json, 'key,v\na,"1,2"', "--decimal comma", [{ v: 1.2 }]],
+  ["two separators", S.Json, "key;v\na;1,5\nb;2.5", "", [{ v: "1,5" }, { v: "2.5" }]],
+  ["versions", S.Json, "key,v\na,1.1\nb,1.10", "", "a version"],
+  ["NULL beside a marker", Note, "key,s,n\na,NULL,NA", "--null NA", "--null NULL"],
+  ["\\N beside a marker", Note, "key,s,n\na,\\N,NA", "--null NA", [{ s: null }]],
+  ["quotes around all", Note, '"key","s","n"\n"a","NA","NA"\n"b","",""', "--null NA", [{ s: null }, { s: "" }]],
+  [
+    "quotes around text",
+    Note,
+    `"key","s","n"\n"a","NA","NA"\n${filler((i) => `"b${i}","@",""`)}\n"c",NA,1`,
+    "--null NA",
+    [{ s: "NA" }]
+  ],
+  ["escapes", Note, `key\ts\na\tx\\ny\n${filler((i) => `b${i}\t@`)}\nc\t\\N`, "", "Line 2, column s: Its backslash"],
+  ["no escapes", Note, "key\ts\na\tC:\\new", "", [{ s: "C:\\new" }]],
+  ["no escapes in CSV", Note, "key,s\na,C:\\new\nb,\\N", "", [{ s: "C:\\new" }]],
+  ["no escapes, by option", Note, "key\ts\na\tC:\\new\nb\t\\N", "--null \\N", [{ s: "C:\\new" }, { s: null }]],
+  ["an empty key", Note, 'key,s\n"",x', "", [{ s: "x" }]],
+  ["names like a query's", Note, "key,n,s_date,s_number\na,1,2025-01-31,", "", 'no column for "s"'],
+  ["a name like a query's", S.Json, "key,_partition,v\na,p,1", "", [{ _partition: "p", v: 1 }]],
+  ["a misspelt --ignore", S.Json, "key,a,pw\na,1,x", "--ignore a,pv", 'has no "pv"'],
+  ["a misspelt path", S.Json, '{"key":"a","u":{"pw":1}}', "--ignore u.pv", 'has no "u.pv"'],
+  ["--ignore in another case", S.Json, "key,a,pw\na,1,x", "--ignore PW", [{ a: 1 }]],
+  ["the index of pandas", S.Json, ",price\n0,1.5\n1,2.5", "--number-rows", [{ price: 1.5 }, { price: 2.5 }]],
+  ["a title", S.Json, "Report\na,b\n\nx,1", "--number-rows", [{ a: "x", b: 1 }]],
+  ["a padded title", S.Json, "Report,,\na,b,c\nx,y,z", "--number-rows", [{ a: "x", b: "y", c: "z" }]],
+  ["years below a title", S.Json, "Report\n\na,2025\nx,1", "--number-rows", [{ a: "x", 2025: 1 }]],
+  ["a short header", S.Json, "a,b\nr1,1,2\nr2,3,4", "--number-rows", "--header-line"],
+  ["no header", S.Json, "1,2\n3,4", "--number-rows", "--header-line"],
+  ["a title or a header", S.Json, "name\nDoe, John\nRoe, Jane", "--number-rows", "--header-line"],
+  ["a given header", S.Json, "x,y\na,b\nc,d", "--number-rows --header-line 2", [{ a: "c", b: "d" }]]
+])("reads or refuses %s", async (_, value, content, flags, expected) => {
+  const { declare, loaded, refused } = loading()
+  const [map, options] = [mapOf(value), flags.match(/\S+/g) ?? []]
+  await declare(map, "", { s: null })
+  if (typeof expected === "string") expect(await refused(map, content, ...options)).toContain(expected)
+  else expect(valuesOf(await loaded(map, content, ...options)).slice(0, expected.length)).toEqual(expected)
 })
 
 it("numbers the rows of a file without a unique column", async () => {

@@ -80,7 +80,12 @@ describe("a number", () => {
     expect(column(S.Finite, ["1.234", "1,234", "1234,5"])).toEqual([1234, 1.234, 1234.5])
     expect(column(S.Finite, ["1.234", "1,234", "0.125"])).toEqual([1.234, 1234, 0.125])
     expect(column(S.Finite, ["1.234", "2,5"], { prefersPoint: true })).toEqual([1234, 2.5])
-    expect(column(S.Finite, ["1.234", "2,5", "2.5"], { prefersPoint: true })).toEqual([refused("[decimal]"), 2.5, 2.5])
+    expect(column(S.Finite, ["1.234", "2,5", "2.5", "1,234.5"], { prefersPoint: true })).toEqual([
+      refused("[decimal]"),
+      2.5,
+      refused("other separators"),
+      refused("other separators")
+    ])
   })
 
   it("has a decimal point where that is preferred, which does not settle a comma", () =>
@@ -94,6 +99,7 @@ describe("a number", () => {
   it("may have the currency of its column", () => {
     expect(column(S.Finite, ["$1,234.50", "-$5", "$ -6", "($7.25)", "8"])).toEqual([1234.5, -5, -6, -7.25, 8])
     expect(column(S.Finite, ["1.234\u00a0€", "-0,50 €"])).toEqual([1234, -0.5])
+    expect(cell(S.Finite, "1.299 €", { prefersPoint: true })).toEqual(refused("[decimal]"))
     for (const text of ["CHF 5", "5CHF", "CHF5", "R$ 5", "5 zł"]) expect(cell(S.Int, text)).toBe(5)
     for (const text of ["5 ABC", "5€50", "$"]) expect(cell(S.Int, text)).toEqual(refused("is not a number"))
     expect(column(S.Finite, ["$5", "€5"])).toEqual([refused("another currency"), refused("another currency")])
@@ -174,6 +180,7 @@ describe("a date", () => {
     expect(column(S.Date, ["03/04/2025", "31.01.2025"])[0]).toEqual(refused("[dateOrder]"))
     expect(column(S.Date, ["03/04/2025", "1/31/2025"])[0]).toEqual(at("2025-03-04"))
     expect(column(S.Date, ["03/04/2025", "1/31/2025", "31/1/2025"])[0]).toEqual(refused("[dateOrder]"))
+    expect(column(S.Date, ["13/01/2025", "01/14/2025"])).toEqual([at("2025-01-13"), refused("another order")])
     expect(column(S.Date, ["03/04/2025", "1/31/2025"], { dateOrder: "dmy" })).toEqual([
       at("2025-04-03"),
       refused("not a day")
@@ -187,6 +194,8 @@ describe("a date", () => {
       at("1950-09-25"),
       refused("[dateOrder]")
     ])
+    for (const text of ["25-Jan-31", "31-Jan-2025", "Jan 31, 25"])
+      expect(cell(S.Date, text, { firstYear, dateOrder: "ymd" })).toEqual(at("2025-01-31"))
     expect(cell(S.Date, "2/22/18", { firstYear, dateOrder: "mdy" })).toEqual(at("2018-02-22"))
     expect(column(S.Date, ["18-02-22", "31.01.2025"], { firstYear, dateOrder: "ymd" })).toEqual([
       at("2018-02-22"),
@@ -202,7 +211,7 @@ describe("a date", () => {
         expect(cell(schema, text, { timeUnit: timeUnit as "s" })).toEqual(time)
     expect(cell(S.Date, units.ns, { timeUnit: "s" })).toEqual(refused("not a date in this unit"))
     expect(cell(S.NullOr(S.Date), units.ms)).toEqual(refused("[timeUnit]"))
-    for (const text of ["2026", "86400000", "1738333800", units.us, "20250131", "20250131143000"]) {
+    for (const text of ["2026", "86400000", "1738333800", units.us]) {
       expect(cell(S.DateFromMillis, text)).toEqual(refused("[timeUnit]"))
       expect(json(S.DateFromMillis, text)).toEqual(refused("[timeUnit]"))
     }
@@ -212,7 +221,17 @@ describe("a date", () => {
       refused("[timeUnit]"),
       time
     ])
-    expect(cell(S.Duration, "90", { timeUnit: "s" })).toEqual(Duration.seconds(90))
+    for (const schema of [S.Date, S.DateFromMillis]) {
+      expect(cell(schema, units.ms, { timeUnit: "s" })).toEqual(refused("not a date in this unit"))
+      for (const text of ["20250131", "20250131143000"])
+        for (const options of [{}, { timeUnit: "ms" } as const])
+          expect(cell(schema, text, options)).toMatch(/^refused: .* \[\]$/)
+    }
+    expect(cell(S.Date, units.us, { timeUnit: "ms" })).toEqual(refused("not a date in this unit"))
+    expect(column(S.Date, ["20250131", "1738333800"], { timeUnit: "s" })[0]).toEqual(new Date(20_250_131_000))
+    for (const schema of [S.Duration, S.DurationFromMillis])
+      expect(cell(schema, "90", { timeUnit: "s" })).toEqual(Duration.seconds(90))
+    expect(cell(S.DurationFromMillis, "90")).toEqual(Duration.millis(90))
   })
 
   it("takes the given zone only for a time without one", () =>
@@ -271,6 +290,8 @@ const decimal = BigDecimal.fromStringUnsafe
 it.each<[string, Any, string, unknown]>([
   ["string", S.String, " 007 ", " 007 "],
   ["string", S.String, "", ""],
+  ["blob", S.NullOr(S.Uint8Array), "0xDEADBEEF00", refused("hexadecimal")],
+  ["string", S.String, "0xDEADBEEF00", "0xDEADBEEF00"],
   ["boolean", S.Boolean, " TRUE", true],
   ["boolean", S.Boolean, "No", false],
   ["boolean", S.Boolean, "maybe", refused("neither true nor false")],

@@ -151,7 +151,7 @@ export class Check {
       const row = "cause" in text ? text : this.read(text, decoded && (yield* decoded))
       if (!("isAboveHeader" in text)) "cause" in row ? this.problems.push(row) : rows.push(row)
       else if (!("cause" in row))
-        this.problems.push({ line: row.line, cause: "This row is above the header. Move it below, or remove it" })
+        this.problems.push({ line: row.line, cause: "This row is above the header. Move it, or add --header-line" })
     }
     for (let from = 0; from < rows.length;)
       from += yield* this.steps.run((limit) =>

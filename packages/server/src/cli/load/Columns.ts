@@ -1,6 +1,6 @@
 /**
  * Decides which columns of a file make the key of an entry, and which fields the others fill. The names of a JSON
- * object count as the columns of its line. Pure.
+ * object count as the columns of its line.
  */
 import * as Result from "effect/Result"
 import { maxValueDepth } from "@weft/domain/core/commits/Limits"
@@ -21,6 +21,8 @@ export interface Wanted {
   /** The columns of the key. Empty: those that `weft query` writes. */
   readonly key: ReadonlyArray<string>
   readonly ignore: ReadonlyArray<string>
+  /** Gets each of `ignore` that the file has. */
+  readonly found: Set<string>
   /** The field for a column of another name. */
   readonly rename: ReadonlyArray<readonly [column: string, field: string]>
 }
@@ -71,6 +73,13 @@ const isAllBlank = (input: unknown): boolean =>
 const nested = (path: ReadonlyArray<string>, input: unknown): unknown =>
   path.reduceRight((inner, name) => ({ [name]: inner }), input)
 
+const mayLack = (columns: Fields, fields: ReadonlyArray<Field>): boolean =>
+  fields.length === 0 ||
+  fields.some(({ fields: below, hasRest, name }) => {
+    const inner = columns.get(name)
+    return inner === undefined || (typeof inner !== "number" && (hasRest() || mayLack(inner, below())))
+  })
+
 export class Columns {
   readonly names: ReadonlyArray<string>
   /** How many columns are known by their name. */
@@ -118,7 +127,8 @@ export class Columns {
         : wanted.key.flatMap((name, i) => (ofKey[i] === -1 ? `There is no column ${quoted(name)} for the key` : []))[0]
     this.lacks = (lacksKey ?? lacksValue)?.concat(`. The columns are ${listOf(names)}`)
     this.valueFrom = this.whole === undefined ? this.objectOf(this.fields, []) : (inputs) => inputs[this.whole!]
-    this.isPartial = wanted.merges && this.whole === undefined && this.mayLack(this.fields, wanted.value.fields, [])
+    this.isPartial =
+      wanted.merges && this.whole === undefined && (wanted.value.hasRest() || mayLack(this.fields, wanted.value.fields))
   }
 
   /** `key`, or `key1`, `key2` and so on. A field of that name need not be the key. */
@@ -133,22 +143,16 @@ export class Columns {
     return find("key") === -1 ? parts : [find("key")]
   }
 
-  private mayLack(columns: Fields, fields: ReadonlyArray<Field>, path: ReadonlyArray<string>): boolean {
-    const lacks = ({ fields: below, name }: Field) => {
-      const inner = columns.get(name)
-      return inner === undefined || (typeof inner !== "number" && this.mayLack(inner, below(), [...path, name]))
-    }
-    return fields.length === 0 || fields.some(lacks) || this.accepts([...path, "\0"], new Cell("1"))
-  }
-
   /** Returns what is missing. */
   private assignValue(known: ReadonlyArray<string>): string | undefined {
-    const { ignore, isNumbered, isTable, key, merges, rename, value } = this.wanted
+    const { found, ignore, isNumbered, isTable, key, merges, rename, value } = this.wanted
     const renamed = rename.map(([column]) => column)
     const others: Array<readonly [number, string, ReadonlyArray<string>]> = []
     for (const [at, column] of this.names.entries()) {
       const meaning = this.meanings[at]
-      if ((isTable && (meaning?.name ?? column) === "") || meaning?.isKey || indexIn(ignore, column) !== -1) continue
+      const ignored = ignore[indexIn(ignore, column)]
+      if (ignored !== undefined) found.add(ignored)
+      if ((isTable && (meaning?.name ?? column) === "") || meaning?.isKey || ignored !== undefined) continue
       const newName = rename[indexIn(renamed, column)]?.[1]
       const name = newName ?? meaning?.name ?? column
       const steps = newName === undefined ? meaning?.steps : undefined
@@ -159,7 +163,7 @@ export class Columns {
         others.push([at, name, steps ?? (isTable || newName === undefined ? [name] : split)])
     }
     this.matches += this.paths.size
-    const takesAnyName = known.length === 0 ? this.accepts([], {}) : this.accepts(["\0"], new Cell("1"))
+    const takesAnyName = known.length === 0 ? this.accepts([], {}) : value.hasRest()
     const needsOneColumn = known.length === 0 && !takesAnyName
     // In other lines of the same file, `value` may be one name among several.
     const mayBeField = takesAnyName && !isTable && (isNumbered || key.length > 0)

@@ -15,6 +15,7 @@ import type { Source, TextRow } from "./Source.ts"
 
 export interface Options extends Conventions {
   readonly keepsSpaces: boolean
+  readonly headerLine: number | undefined
   /** What becomes of the `'` with which `weft query --csv` keeps a spreadsheet from running a text as a formula. */
   readonly apostrophes: "keep" | "remove" | undefined
   /** The texts that stand for nothing, each for one column or for all. */
@@ -27,6 +28,8 @@ const isEmpty = (cell: string): boolean => textOf(cell).trim() === ""
 interface Words {
   /** Without quotes, these are like an empty cell. */
   readonly nothing: ReadonlyArray<string>
+  /** Those of `--null`. Within quotes, they are nothing only if they can't be text, or all cells have quotes. */
+  readonly markers: ReadonlyArray<string>
   /** Without quotes, these may be either nothing or text. */
   readonly doubtful: ReadonlyArray<string>
   /** Within quotes, these are strings. */
@@ -35,19 +38,23 @@ interface Words {
   readonly isRequiredText: boolean
 }
 
-const unused: Words = { nothing: [], doubtful: [], strings: [], isRequiredText: false }
+const unused: Words = { nothing: [], markers: [], doubtful: [], strings: [], isRequiredText: false }
 
 const wordsOf = ({ columns, isQuoted: quotesAll }: Header, at: number, { nulls }: Options): Words => {
   const given = nulls.flatMap(([name, text]) => (name === undefined || indexIn(columns.names, name) === at ? text : []))
   const isText = (text: string) => columns.takesText(at, text)
   const isNull = (text: string) => isText(text) && columns.readsAsNull(at, text)
   if (!columns.isUsed(at)) return unused
-  const usual = given.length > 0 ? [] : ["NULL", "null"].filter((text) => !columns.readsAsNull(at, text))
+  const [markers, isLiteral] = [given.filter((text) => text !== ""), given.includes("")]
+  const usual = isLiteral ? [] : ["NULL", "null"].filter((text) => !columns.readsAsNull(at, text))
   return {
-    nothing: given.length > 0 ? given.filter((text) => text !== "") : ["\\N", ...usual.filter((text) => !isText(text))],
+    nothing: [...markers, ...(isLiteral ? [] : ["\\N"]), ...usual.filter((text) => !isText(text))],
+    markers,
     doubtful: usual.filter(isText),
     // `weft query` and PostgreSQL write NULL as an empty cell, and an empty string as `""`.
-    strings: ["NULL", "null", ...(quotesAll ? [] : [""])].filter(isNull),
+    strings: ["NULL", "null", ...(quotesAll && markers.length === 0 ? [] : [""])].filter(
+      (text) => isNull(text) || (text === "" && !quotesAll && columns.names[at] === "key")
+    ),
     isRequiredText: isText("") && !isNull("")
   }
 }
@@ -92,8 +99,18 @@ class Table {
     )
   }
 
+  /** First learns how the file is written. It asks before it shows, so that news outdate the earlier batches. */
+  rowsOf(records: ReadonlyArray<CsvRecord>): ReadonlyArray<TextRow | Problem> {
+    const has = (test: (cell: string) => boolean) => records.some(({ cells }) => cells.some(test))
+    const [{ delimiter }, { nulls }, file] = [this.header, this.options, this.notations[0]!]
+    if (delimiter === "\t" && !file.ask("escapes") && has((cell) => cell === "\\N")) file.show("escapes", true)
+    if (nulls.length > 0 && !file.ask("isBare") && has((cell) => !isQuoted(cell) && !isEmpty(cell)))
+      file.show("isBare", true)
+    return records.map((each) => this.rowOf(each)).filter((row) => row !== undefined)
+  }
+
   /** Returns `undefined` for an empty row, and for the header, which joined files repeat. */
-  rowOf(record: CsvRecord): TextRow | Problem | undefined {
+  private rowOf(record: CsvRecord): TextRow | Problem | undefined {
     const { cells, line } = record
     const { columns } = this.header
     if (cells.every(isEmpty)) return undefined
@@ -121,18 +138,21 @@ class Table {
   }
 
   private inputOf(cell: string, at: number): unknown {
-    const { doubtful, isRequiredText, nothing, strings } = this.words[at]!
+    const { doubtful, isRequiredText, markers, nothing, strings } = this.words[at]!
     let text = textOf(cell, !this.options.keepsSpaces)
-    if (isQuoted(cell)) {
+    const [{ columns, isQuoted: quotesAll }, file] = [this.header, this.notations[0]!]
+    const isMarker = () => (quotesAll && !file.ask("isBare")) || !columns.takesText(at, text)
+    if (isQuoted(cell) && !(markers.includes(text) && isMarker())) {
       if (strings.includes(text)) return text
     } else if (nothing.includes(text)) {
+      const cure = isQuoted(cell) ? "name the columns, as in --null COLUMN=TEXT" : "put it in quotes"
       if (isRequiredText)
-        return new Refusal("stands for nothing, but a value is needed. If it is text, put it in quotes", { text })
+        return new Refusal(`stands for nothing, but a value is needed. If it is text, ${cure}`, { text })
       text = ""
     } else if (doubtful.includes(text))
-      return new Refusal(`may be text, or stand for nothing. Add --null ${text}, or --null "" to keep it as text`, {
-        text
-      })
+      return new Refusal(`may be text, or stand for nothing. Add --null ${text}, or --null "" for text`, { text })
+    if (/\\[\\0nrt]/.test(text) && nothing.includes("\\N") && !markers.includes("\\N") && file.ask("escapes"))
+      return escaped
     if (text[0] === "'" && formulaStart.test(text)) {
       // `weft query` quotes such a cell, and its file needs no --key.
       const isOfQuery = isQuoted(cell) && this.isOfQuery
@@ -160,6 +180,10 @@ class Table {
   }
 }
 
+const escaped = new Refusal(
+  "Its backslash may be a database's escape, as the file has \\N. Export it as CSV. If it is text, add --null '\\N'"
+)
+
 const ambiguousApostrophe = new Refusal(
   "The apostrophe at its start may be text, or may only keep a spreadsheet from running a formula. Add --apostrophes keep or --apostrophes remove"
 )
@@ -178,7 +202,7 @@ const from = <E>(first: number, blocks: Stream.Stream<Block, E>): Stream.Stream<
 export const csv = Effect.fnUntraced(function* (input: Input, wanted: Wanted, options: Options, limits: Limits) {
   let head = ""
   yield* Stream.runForEachWhile(input.text, (text) => Effect.sync(() => (head += text).length < maxHeadLength))
-  const header = yield* Effect.fromResult(findHeader(head, wanted))
+  const header = yield* Effect.fromResult(findHeader(head, wanted, options.headerLine))
   const { columns, delimiter } = header
   const blocks = from(header.line, blocksOf(input.text, limits))
   const unknown = options.nulls.find(([name]) => name !== undefined && indexIn(columns.names, name) === -1)?.[0]
@@ -192,9 +216,7 @@ export const csv = Effect.fnUntraced(function* (input: Input, wanted: Wanted, op
   const records = recordsOf(blocks, { line: header.line, names: columns.names, delimiter }, limits)
   const rows = Stream.suspend(() => {
     const table = new Table(header, options, notations)
-    const below = Stream.map(records, (some) =>
-      some.map((each) => table.rowOf(each)).filter((row) => row !== undefined)
-    )
+    const below = Stream.map(records, (some) => table.rowsOf(some))
     return Stream.concat(Stream.succeed(table.above), below)
   })
   return { rows, notations } satisfies Source

@@ -29,6 +29,7 @@ export const flags = {
   replace: toggle("replace", "Like --overwrite, but a row of CSV replaces the whole value"),
   keepExisting: toggle("keep-existing", "Skips rows whose key the map has"),
   format: optional(Flag.Literals("format", ["csv", "jsonl"]), "Default: by the file's name, or its first character"),
+  headerLine: optional(Flag.Int("header-line"), "The line of CSV that names the columns. Default: as the file shows"),
   rename: columns("rename", "column=field", "Loads a column into a field of another name. Can be repeated").pipe(
     Flag.filter(
       (text) => /.=./s.test(text),
@@ -38,7 +39,7 @@ export const flags = {
     Flag.atLeast(0)
   ),
   ignore: Flag.atLeast(columns("ignore", "column", "Leaves out a column, or a path such as a.b. Can be repeated"), 0),
-  nulls: columns("null", "text", "An unquoted text that stands for nothing, or COLUMN=TEXT. Can be repeated").pipe(
+  nulls: columns("null", "text", "A text that stands for nothing, or COLUMN=TEXT. Can be repeated").pipe(
     Flag.map((text) => {
       const at = text.lastIndexOf("=")
       return [at < 1 ? undefined : text.slice(0, at), at < 1 ? text : text.slice(at + 1)] as const

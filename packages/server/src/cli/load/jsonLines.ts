@@ -26,15 +26,8 @@ export const jsonLines = (input: Input, wanted: Wanted, conventions: Conventions
   const columnsOfParts = (parts: ReadonlyArray<Meaning>): Columns => {
     const meanings = parts.map(({ name, steps }) => ({ name, ...(steps && { steps }) }))
     if (kept.size === maxKeptColumns) kept.clear()
-    return kept.getOrInsertComputed(
-      JSON.stringify(meanings),
-      () =>
-        new Columns(
-          parts.map(({ name }) => name),
-          wanted,
-          meanings
-        )
-    )
+    const names = parts.map(({ name }) => name)
+    return kept.getOrInsertComputed(JSON.stringify(meanings), () => new Columns(names, wanted, meanings))
   }
   const rowOf = (text: string, line: number): TextRow | Problem => {
     if (!text.trimStart().startsWith("{"))

@@ -1,4 +1,4 @@
-/** Lets the options of a load name the parts of a JSON object, as in `address.zip`. A name may have dots itself. Pure. */
+/** Lets the options of a load name the parts of a JSON object, as in `address.zip`. A name may have dots itself. */
 import { isObject } from "../../text/input.ts"
 import { folded, indexIn, type Meaning, type Wanted } from "./Columns.ts"
 
@@ -12,23 +12,24 @@ const restOf = (path: string, name: string, json: Json): string | undefined => {
 }
 
 /** Removes the part at a path, also from each element of an array. With `newName`, it keeps it under that name. */
-const move = (json: unknown, path: string, newName?: string): void => {
-  if (Array.isArray(json)) for (const element of json) move(element, path, newName)
-  if (!isObject(json)) return
+const move = (json: unknown, path: string, newName?: string): boolean => {
+  if (Array.isArray(json)) return json.filter((element) => move(element, path, newName)).length > 0
+  if (!isObject(json)) return false
   const names = Object.keys(json)
   const own = names[indexIn(names, path)]
   if (own === undefined) return moveBelow(json, path, newName)
   const value = json[own]
   Reflect.deleteProperty(json, own)
   if (newName !== undefined) Object.defineProperty(json, newName, { value, enumerable: true, configurable: true })
+  return true
 }
 
-const moveBelow = (json: Json, path: string, newName?: string): void => {
-  for (const name of Object.keys(json)) {
+/** Returns whether the path was found. */
+const moveBelow = (json: Json, path: string, newName?: string): boolean =>
+  Object.keys(json).filter((name) => {
     const rest = restOf(path, name, json)
-    if (rest !== undefined) move(json[name], rest, newName)
-  }
-}
+    return rest !== undefined && move(json[name], rest, newName)
+  }).length > 0
 
 /** An object into which one of `paths` leads has a column for each of its names. */
 const columnsIn = (json: Json, paths: ReadonlyArray<string>, above: ReadonlyArray<string>): Array<Part> =>
@@ -42,7 +43,7 @@ const columnsIn = (json: Json, paths: ReadonlyArray<string>, above: ReadonlyArra
 type Part = Meaning & { readonly input: unknown }
 
 /** Returns a function that divides an object into columns, and may change it. `undefined` if no option has a path. */
-export const partsBy = ({ ignore, key, rename }: Wanted): ((json: Json) => ReadonlyArray<Part>) | undefined => {
+export const partsBy = ({ found, ignore, key, rename }: Wanted): ((json: Json) => ReadonlyArray<Part>) | undefined => {
   const isPath = (name: string) => name.includes(".")
   const [ignored, paths] = [ignore.filter(isPath), [...key, ...rename.flat()].filter(isPath)]
   if (ignored.length + paths.length === 0) return undefined
@@ -50,7 +51,7 @@ export const partsBy = ({ ignore, key, rename }: Wanted): ((json: Json) => Reado
   const parentOf = (path: string) => path.slice(0, path.lastIndexOf(".") + 1)
   const inPlace = rename.filter(([from, to]) => isPath(from) && parentOf(from) === parentOf(to) && !key.includes(from))
   return (json) => {
-    for (const path of ignored) if (!key.includes(path)) moveBelow(json, path)
+    for (const path of ignored) if (!key.includes(path) && moveBelow(json, path)) found.add(path)
     for (const [from, to] of inPlace) moveBelow(json, from, to.slice(parentOf(to).length))
     return columnsIn(json, paths, [])
   }

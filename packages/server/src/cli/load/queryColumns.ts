@@ -31,8 +31,12 @@ export const namesOfQuery = (names: ReadonlyArray<string>, { key, value }: Wante
   const isKey = (name: string) => key.length === 0 && /^key\d*$/.test(name)
   const isSplit = (name: string) => !names.includes(name) && (known.includes(name) || isKey(name) || name === "value")
   const bases = names.map((name) => (known.includes(name) ? undefined : ofOneType.exec(name)?.[1]))
+  // A field that takes text would have a column for that. So `order_date` and `order_number` are no parts of `order`.
+  const fits = (base: string) =>
+    !value.fields[known.indexOf(base)]?.takes().text ||
+    ["text", "bytes"].some((type) => names.includes(`${base}_${type}`))
   const siblings = bases.flatMap((base, at): ReadonlyArray<Sibling> =>
-    base !== undefined && isSplit(base) && bases.indexOf(base) !== bases.lastIndexOf(base)
+    base !== undefined && isSplit(base) && fits(base) && bases.indexOf(base) !== bases.lastIndexOf(base)
       ? [{ at, into: bases.indexOf(base), type: ofOneType.exec(names[at]!)![2]! }]
       : []
   )
@@ -44,7 +48,8 @@ export const namesOfQuery = (names: ReadonlyArray<string>, { key, value }: Wante
     const field = known[inSql.indexOf(formulaStart.test(name) ? name.replace(/^'/, "") : name)]
     if (field !== undefined) return { name: field }
     if (isKey(plain) && name !== plain && name === freeName(plain, known)) return { name: plain, isKey: true }
-    return key.length === 0 && /^_+(?:schema|partition)$/.test(name) ? { name: "" } : undefined
+    const isOfQuery = key.length === 0 && (known.length > 0 || names.some((each) => /^value(?:_|$)/.test(each)))
+    return isOfQuery && /^_+(?:schema|partition)$/.test(name) ? { name: "" } : undefined
   })
   return { fields, siblings }
 }

@@ -60,7 +60,8 @@ const sourceOf = Effect.fnUntraced(function* (input: Input, { encode, value }: R
     merges: format === "csv" && encode !== undefined,
     isNumbered: flags.numberRows,
     key: flags.key.flatMap((names) => names.split(",")),
-    ignore: flags.ignore.flatMap((names) => [names, ...names.split(",")]),
+    ignore: [...new Set(flags.ignore.flatMap((names) => [names, ...names.split(",")]))],
+    found: new Set(),
     rename: flags.rename
   }
   const conventions = {
@@ -70,16 +71,18 @@ const sourceOf = Effect.fnUntraced(function* (input: Input, { encode, value }: R
     timeUnit: Option.getOrUndefined(flags.timeUnit),
     timeZone: Option.getOrUndefined(flags.timeZone)
   }
-  if (format === "jsonl") return jsonLines(input, wanted, conventions, limits)
+  if (format === "jsonl") return { wanted, read: jsonLines(input, wanted, conventions, limits) }
   const options = {
     ...conventions,
     nulls: flags.nulls,
+    headerLine: Option.getOrUndefined(flags.headerLine),
     keepsSpaces: flags.keepSpaces,
     apostrophes: Option.getOrUndefined(flags.apostrophes)
   }
-  return yield* Effect.catchTag(csv(input, wanted, options, limits), "Unreadable", (error) =>
+  const read = yield* Effect.catchTag(csv(input, wanted, options, limits), "Unreadable", (error) =>
     Effect.succeed<Source>({ rows: Stream.fail(error), notations: [] })
   )
+  return { wanted, read }
 })
 
 /** Appends its number to the inputs of each row. */
@@ -126,7 +129,7 @@ const prepare = Effect.fnUntraced(
     )
     const input = yield* openInput(flags.file)
     const readers = readersOf(target, flags)
-    const read = yield* sourceOf(input, readers, flags, loader.limits)
+    const { read, wanted } = yield* sourceOf(input, readers, flags, loader.limits)
     const source = flags.numberRows
       ? numbered(
           read,
@@ -135,6 +138,10 @@ const prepare = Effect.fnUntraced(
       : read
     const { check, spool } = yield* checkAll(source, readers, loader, flags.dryRun)
     const { length } = check.problems
+    const isUnknown = (name: string) => name !== "" && !wanted.found.has(name)
+    const unknown = flags.ignore.flatMap((names) => (isUnknown(names) ? names.split(",") : [])).find(isUnknown)
+    if (length === 0 && unknown !== undefined)
+      return yield* refuse(`${input.name} has no ${quoted(unknown)}. Nothing was written. Correct --ignore.`)
     if (length === 0) return { check, loader, spool }
     yield* printProblems(flags.json, check.problems)
     const found =
