@@ -233,7 +233,7 @@ describe("typed calls", () => {
 })
 
 describe("the raw store", () => {
-  const prefix = encode([orders.name])
+  const prefix = encode([orders.name, true])
 
   /** Each `connect` opens a store as `RemoteStore` does, without the network. */
   const rawServer = (sim: Sim.Sim, slow: "reads" | "commits") => {

@@ -30,7 +30,7 @@ const watchedFile = (name: string, description: string) =>
 export const options = {
   store: Argument.String("store").pipe(
     Argument.withDescription(
-      "file:PATH, redis://HOST:PORT, ceph://USER:KEY@MONITOR/POOL, raft://A=HOST:PORT,B=HOST:PORT?id=A&path=FILE or memory. Default: WEFT_STORE, which other users cannot see, or file:weft.db"
+      "file:PATH, postgres://USER@HOST/DATABASE, redis://HOST:PORT, ceph://USER:KEY@MONITOR/POOL, raft://A=HOST:PORT,B=HOST:PORT?id=A&path=FILE or memory. Default: WEFT_STORE, which other users cannot see, or file:weft.db"
     ),
     Argument.withFallbackConfig(Config.String("WEFT_STORE")),
     Argument.withDefault("file:weft.db")

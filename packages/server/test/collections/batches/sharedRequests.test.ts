@@ -1,9 +1,9 @@
 /** Which calls share a request and a commit, and what the others notice of one that is slow or interrupted. */
-import { Array, Effect, Exit, Fiber, identity, Layer, Option, Schema, SchemaGetter, Tracer } from "effect"
+import { Array, Effect, Exit, Fiber, identity, Layer, Option, Schema, SchemaGetter, Stream, Tracer } from "effect"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { Workflow } from "effect/workflow"
 import { describe, expect, it } from "vitest"
-import { DCounter, DJobs, DMap, DQueue, DSet, Lock, Store, Tx } from "@weft/domain"
+import { Changes, DCounter, DJobs, DMap, DQueue, DSet, Lock, Store, Tx } from "@weft/domain"
 import { heldFor } from "@weft/domain/core/sessions/SessionCells"
 import { unavailable } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -162,6 +162,28 @@ describe.each(takes)("takes from $name", ({ put, take }) => {
     })
   )
 })
+
+it("the other takes of a group keep their items if its response is lost after a requeue", () =>
+  withClient(function* ({ host, local, network, start }) {
+    yield* local(api.queue.offerAll(Array.range(0, 2 * count)))
+    const heal = network.partition((_, to) => to === host.name)
+    const fibers = yield* Effect.forEach(all, () => start(remote.queue.take))
+    yield* Effect.delay(Effect.forkChild(Fiber.interrupt(fibers[7]!)), 50)
+    yield* Effect.sleep(200)
+    network.cut(host)
+    heal()
+    const taken = (yield* Fiber.awaitAll(fibers)).flatMap((exit) => (Exit.isSuccess(exit) ? exit.value : []))
+    expect([taken, yield* local(api.queue.peek)]).toEqual([all.filter((n) => n !== 7), Option.some(7)])
+  }))
+
+it("a job that an earlier call of a group has let start has that event, too", () =>
+  withClient(function* ({ local, use }) {
+    const ids = yield* local(Effect.forEach(all, (n) => api.jobs.add(n, { group: "one at a time" })))
+    const events = yield* local(Changes.listen(api.jobs.events()))
+    yield* use(together((n) => remote.jobs.remove(ids[n]!)))
+    const seen = yield* local(Stream.runCollect(Stream.interruptWhen(events, Effect.sleep(100))))
+    expect(seen.filter(({ _tag }) => _tag === "Waiting")).toHaveLength(count - 1)
+  }))
 
 it("takes with different templates fetch together", () =>
   withClient(
