@@ -81,7 +81,7 @@ export const smallValues: Readonly<Record<string, ReadonlyArray<number>>> = {
 }
 
 /** `withBursts` of `drawPlan.ts` chooses the last one. */
-const allNames = [...Object.keys(smallValues), "Batcher.minInFlight"]
+const allNames = [...Object.keys(smallValues), "BatchedOperation.minInFlight"]
 
 const variables = new Map<string, { readonly usual: number; readonly set: (value: number) => void }>()
 

@@ -352,7 +352,8 @@ const givingBack: Record<string, Row> = {
       yield* backlog.put()
       const { n } = yield* backlog.flow({ act: () => Effect.never })
       const take = backlog.site.run(backlog.site.work.take([`${n + 2}`]))
-      const taken = yield* Effect.timeoutOption(take, maxHeldMillis + 4 * backlog.roundTripMillis + 10)
+      // The taker first builds an index and opens a session, and its ticket may then meet the tuple's release.
+      const taken = yield* Effect.timeoutOption(take, maxHeldMillis + 8 * backlog.roundTripMillis + 10)
       return { isTaken: Option.isSome(taken) }
     },
     expected: { isTaken: true },

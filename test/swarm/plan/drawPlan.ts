@@ -223,7 +223,7 @@ const withBursts = (dice: Dice, programs: Programs, names: ReadonlyArray<KindNam
     const steps = dice.times(3, 4, () => programs.operationOf(on, row))
     return [{ ...call, form: "alone", modifiers: ["burst", ...dice.subset(["interrupt"], 0.15)], steps }]
   })
-  return { ...plan, calls, constants: [...plan.constants, ["Batcher.minInFlight", dice.pick([0, 0, 1])]] }
+  return { ...plan, calls, constants: [...plan.constants, ["BatchedOperation.minInFlight", dice.pick([0, 0, 1])]] }
 }
 
 /**
