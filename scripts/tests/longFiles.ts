@@ -117,6 +117,7 @@ const takingLong = [
   "packages/server/test/client/withdrawals.test.ts",
   "packages/server/test/collections/Batcher.test.ts",
   "packages/server/test/collections/batches/groups.test.ts",
+  "packages/server/test/collections/batches/sharedRequests.test.ts",
   "packages/server/test/collections/collections.test.ts",
   "packages/server/test/collections/largeCalls.test.ts",
   "packages/server/test/collections/leases.test.ts",
