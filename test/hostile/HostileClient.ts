@@ -23,7 +23,13 @@ import { Store } from "@weft/domain"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import type { Prng } from "@weft/domain/testing/Prng"
 import { toData } from "@weft/tuplespace/internal/client"
-import { batchTag, sharingOf, withBatchRpc } from "../../packages/server/src/collections/batches/batches.ts"
+import {
+  absent,
+  batchTag,
+  failed,
+  sharingOf,
+  withBatchRpc
+} from "../../packages/server/src/collections/batches/batches.ts"
 import { planOf } from "../../packages/server/src/collections/plan.ts"
 import { fieldsOf } from "../../packages/server/src/protocol/calls/payloads.ts"
 import { orderHeader } from "../../packages/server/src/protocol/calls/callOrder.ts"
@@ -68,7 +74,7 @@ export const byWebSocket = (port: number, cookie: string): Transport => ({
 
 export interface Request {
   readonly tag: string
-  /** For a batch, the tag of its calls. If the batch succeeds, these calls count as successful. */
+  /** For a batch, the tag of its calls. If one of them has a result, they count as successful. */
   readonly tagOfCalls?: string
   /** Bytes or JSON, depending on the serialization format. */
   readonly payload: unknown
@@ -159,6 +165,9 @@ export const makeRequests = Effect.fnUntraced(function* (
     hasSucceeded: (bytes) => {
       const exit = Option.getOrUndefined(decodeExit(tag)(bytes))
       if (!Exit.isExit(exit) || Exit.isFailure(exit)) return false
+      // Each call of a batch has its own permission check, and its error is among the batch's results.
+      if (tag === batchTag && Array.isArray(exit.value))
+        return exit.value.some((text) => text !== absent && !text.startsWith(failed))
       return !Predicate.hasProperty(exit.value, "replies") || JSON.stringify(exit.value.replies).includes("Committed")
     }
   })
