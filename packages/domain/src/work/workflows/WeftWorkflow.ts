@@ -70,7 +70,7 @@ import { optionsOf } from "./options.ts"
 import { awaitExit, exitOf, retryUnlessGone } from "./results.ts"
 import { DataWaits } from "./run/DataWaits.ts"
 import type { Shared } from "./run/RunState.ts"
-import { asEngine, CurrentRun, CurrentStep, endDryRun, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { asEngine, CurrentRun, CurrentStep, beforeCommand, type WorkflowRun } from "./run/WorkflowRun.ts"
 import {
   childOf,
   childSignal,
@@ -293,7 +293,7 @@ const withChildren = (shared: Shared, defaultExecute: Engine["execute"]): Engine
     }
     const run = yield* runOf(shared)
     if (run === undefined || (detached && !discard))
-      return yield* Effect.andThen(endDryRun, defaultExecute(workflow, options))
+      return yield* Effect.andThen(beforeCommand, defaultExecute(workflow, options))
     const child = childOf(labelOf("signal", run.aliasOf("signal", childSignal([workflow._tag, executionId]))))!
     const scheduling = Scheduling.choose(workflow, options.payload, run.journal.get("start"))
     const made = yield* Payload.make(workflow.payloadSchema, options.payload)

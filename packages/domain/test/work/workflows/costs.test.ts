@@ -52,7 +52,10 @@ const measure = Effect.gen(function* () {
   const { engine, run } = yield* openProcess(
     remote({
       ...server,
-      read: (request) => (seen.reads++, server.read(request)),
+      read: (request) => {
+        seen.reads++
+        return server.read(request)
+      },
       commit: (requests) => {
         const writes = requests.flatMap(({ writes }) => writes)
         seen.commits += requests.length
@@ -107,11 +110,11 @@ it("each part of an execution has a fixed cost", async () => {
   expect(["", line("", columns), ...lines, ""].join("\n")).toMatchInlineSnapshot(`
     "
                         transactions  commits  reads  cells  bytes  fibers
-    a start and an end             9        4      4     16    620      21
-    with three steps              12        7      4     22    985      30
-    a further step                 1        1      0      2    120       5
-    a signal                       7        3      7     22   1230      22
-    a child                       14        6     11     40   2552      45
+    a start and an end             8        4      3     16    620      21
+    with three steps              10        6      3     22    985      30
+    a further step                 1        1      0      2    120       2
+    a signal                       6        3      6     22   1230      21
+    a child                       12        6      9     40   2547      46
     "
   `)
 })

@@ -17,7 +17,7 @@ import * as Tx from "../../../stm/Tx.ts"
 import { WorkflowSkipped } from "../results.ts"
 import { interruptedChild } from "../run/defects.ts"
 import type { Work } from "../run/Wait.ts"
-import { asEngine, CurrentStep, endDryRun, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { asEngine, CurrentStep, beforeCommand, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { childSignal, labelOf, prefixes, type Ref } from "../stored/entries.ts"
 import { now, type OtherPayload, together } from "../stored/Executions.ts"
 import type { Item } from "../stored/items.ts"
@@ -112,7 +112,7 @@ export const startChild = Effect.fnUntraced(function* (
     if (!isDetached) (yield* CurrentStep)?.children.add(name)
     run.unclaimed.noteStart(kind, name, run.coroutineOf(yield* Effect.fiber))
     if (!run.journal.has(kind, name) || (!isDetached && state === "stopped"))
-      yield* Effect.andThen(endDryRun, asEngine(Tx.transact(start), run.shared)).pipe(
+      yield* Effect.andThen(beforeCommand, asEngine(Tx.transact(start), run.shared)).pipe(
         Effect.catchTag(refusals, (error) => Effect.die(new Error(run.halt(noteRefusal(run, child, error))))),
         Effect.orDie
       )

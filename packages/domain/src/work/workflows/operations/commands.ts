@@ -8,7 +8,7 @@ import type * as Schema from "effect/Schema"
 import type { Store } from "../../../stm/store/Store.ts"
 import * as Tx from "../../../stm/Tx.ts"
 import { idOf } from "../run/History.ts"
-import { CurrentStep, endDryRun, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { CurrentStep, beforeCommand, type WorkflowRun } from "../run/WorkflowRun.ts"
 import type { Ref } from "../stored/entries.ts"
 import { now, together } from "../stored/Executions.ts"
 import * as Resume from "../stored/resume.ts"
@@ -23,14 +23,14 @@ const commitOnce = Effect.fnUntraced(function* <A extends Schema.Json, E, R>(
   prepare: Effect.Effect<Effect.Effect<A, E, R>, E, Store>
 ) {
   if (run === undefined || (yield* CurrentStep) !== undefined)
-    return yield* Effect.andThen(endDryRun, Tx.transact(yield* prepare))
+    return yield* Effect.andThen(beforeCommand, Tx.transact(yield* prepare))
   const { history, journal, state, storage } = run
   // A replay skips the compensations that are done, so each one numbers its own commands.
   const label = state._tag === "finalizing" ? `${what} (for ${state.compensates})` : what
   const name = idOf(history.newPath(run.coroutineOf(yield* Effect.fiber).path, label))
   // The cast is right, because the name says which command has made the entry.
   if (journal.has("sent", name)) return journal.get("sent", name)!.value as A
-  yield* endDryRun
+  yield* beforeCommand
   const at = yield* now
   const command = Effect.tap(yield* prepare, (value) => storage.record("sent", name, { at, value }))
   return yield* Tx.transact(

@@ -6,14 +6,21 @@
  *
  * `drive.ts` calls `save` to store the changes of the journal. The *inbox* of an execution has the signals and
  * interrupts that have arrived from outside. `receive` moves them into the journal.
+ *
+ * The outcome of the last step commits together with the result. Only the function knows whether a step is its last. So
+ * the run *postpones* the commit of an outcome, and lets the function continue until it blocks or ends. Unless it has
+ * succeeded by then, the run stores that outcome before it does anything else. A crash in between is like one before the
+ * commit: the step runs again, and nothing in the store depends on its first outcome.
  */
 import * as Cause from "effect/Cause"
+import * as Deferred from "effect/Deferred"
 import * as Effect from "effect/Effect"
 import * as Equal from "effect/Equal"
 import { constVoid } from "effect/Function"
 import { isOutage, isTooLarge } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import type { LeaseLost } from "../../jobs/DJobs.ts"
+import { releaseInBackground } from "../../../stm/run/eventually.ts"
 import { StepLimit } from "../../../stm/store/StepLimit.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { retryEachTransaction } from "../../../stm/context/outageRetries.ts"
@@ -25,12 +32,20 @@ import { stalls } from "../stored/outcomes.ts"
 import type { CompensationLog } from "./CompensationLog.ts"
 import type { OwnedWork } from "./OwnedWork.ts"
 import type { RunState } from "./RunState.ts"
-import type { Command } from "./Wait.ts"
+import type { Command, Wait } from "./Wait.ts"
 
 interface Run extends RunState {
   readonly compensationLog: CompensationLog
   readonly owned: OwnedWork
+  readonly hasRivals: boolean
   pauseUnstorable(name: string, why: string): void
+}
+
+/** The outcome of a step whose commit is postponed. `stored` is interrupted if that commit fails. */
+interface Postponed {
+  readonly change: Change
+  readonly wait: Wait
+  readonly stored: Deferred.Deferred<void>
 }
 
 /** The maximum number of journal changes, starts and stops of children in one commit. */
@@ -41,6 +56,7 @@ export class RunStorage {
   private readonly limit = new StepLimit(maxChanges)
   private hasCheckpointed = false
   private announcedSleep: Sleep | undefined
+  private postponed: Postponed | undefined
   /**
    * What the run knows of its inbox:
    * - `read`: the run has read the inbox, and has not waited or committed since.
@@ -193,7 +209,11 @@ export class RunStorage {
   write(changes: ReadonlyArray<Change>): Command {
     const { journal, ref, shared } = this.run
     if (changes.length === 0) return Effect.void
-    return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(Effect.sync(() => journal.saved(changes))))
+    const saved = Effect.sync(() => {
+      journal.saved(changes)
+      if (this.postponed && changes.includes(this.postponed.change)) this.endPostponement(Effect.void)
+    })
+    return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(saved))
   }
 
   /**
@@ -236,6 +256,61 @@ export class RunStorage {
       this.run.pauseUnstorable(first.name, error.message)
       return this.save(starts)
     })
+  }
+
+  /**
+   * Like `save`, but postpones the outcome of a step that may be the last. That outcome must be small, because the run
+   * can't take it back from the function if the store refuses it.
+   */
+  saveOrPostpone(): ReturnType<RunStorage["save"]> {
+    const { hasRivals, journal, state, waits } = this.run
+    const [wait] = waits.values()
+    const isAlone = wait !== undefined && wait.coroutine.step === undefined && !hasRivals && state._tag === "running"
+    const change = isAlone && this.fitsAnyCommit ? journal.onlyChange : undefined
+    if (change?.kind !== "step" || change.entry === undefined) return this.save()
+    this.postponed = { change: journal.postpone(change), wait: wait!, stored: Deferred.makeUnsafe() }
+    return Effect.void
+  }
+
+  /** Whether the function has received an outcome that is not stored. */
+  get isAhead(): boolean {
+    return this.postponed !== undefined && !this.run.waits.has(this.postponed.wait.id)
+  }
+
+  /** Waits until the run has stored all outcomes that the function has received. */
+  get untilCaughtUp(): Effect.Effect<void> {
+    return this.postponed === undefined ? Effect.void : Deferred.await(this.postponed.stored)
+  }
+
+  private endPostponement(how: Effect.Effect<void>): void {
+    const { postponed } = this
+    this.postponed = undefined
+    if (postponed !== undefined) Deferred.doneUnsafe(postponed.stored, how)
+  }
+
+  /** Stores the postponed outcome, and none of the later changes, which may be the work of a broken deploy. */
+  savePostponed(): ReturnType<RunStorage["save"]> {
+    if (this.postponed === undefined) return Effect.void
+    return Effect.mapError(this.commit([this.postponed.change], []), (error) => {
+      this.endPostponement(Effect.interrupt)
+      return this.explain(error)
+    })
+  }
+
+  /** Stores the postponed outcome if `self` fails or is interrupted, so that the next run does not repeat its step. */
+  keepingOutcome<A, E, R>(self: Effect.Effect<A, E, R>) {
+    const saveInBackground = () => {
+      const { postponed } = this
+      if (postponed === undefined) return Effect.void
+      this.endPostponement(Effect.interrupt)
+      const commit = Tx.transact(Effect.andThen(this.fence, this.write([postponed.change])))
+      const onlyOutages = (error: unknown) => (StoreError.is(error) && isOutage(error) ? error : Effect.void)
+      return releaseInBackground(Store, Effect.catch(commit, onlyOutages))
+    }
+    return self.pipe(
+      Effect.catchCause((cause) => Effect.andThen(this.savePostponed(), Effect.failCause(cause))),
+      Effect.onInterrupt(saveInBackground)
+    )
   }
 
   /**

@@ -79,9 +79,12 @@ export const CurrentStep = Context.Reference<Wait | undefined>("@weft/domain/Wef
 /** Ends a dry run that would have to change something. */
 export const endOfDryRun = Symbol.for("@weft/domain/WeftWorkflow/endOfDryRun")
 
-/** Ends the current run if it is a dry run. Call this before the function changes another execution. */
-export const endDryRun: Effect.Effect<void> = CurrentRun.use((run) =>
-  run?.isDry ? run.abandon(Cause.fail(endOfDryRun)) : Effect.void
+/**
+ * Call this before the function changes another execution. Ends a dry run. In any other run, it waits until the outcomes
+ * on which the change may depend are stored.
+ */
+export const beforeCommand: Effect.Effect<void> = CurrentRun.use((run) =>
+  run?.isDry ? run.abandon(Cause.fail(endOfDryRun)) : (run?.storage.untilCaughtUp ?? Effect.void)
 )
 
 /**

@@ -304,12 +304,13 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
     run.nowMillis = Math.max(run.nowMillis, yield* now)
     const { instance, journal, state, storage } = run
     if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
-    if (journal.hasUnsaved("now")) yield* storage.save()
+    if (journal.hasUnsaved("now")) yield* storage.saveOrPostpone()
     else if (!run.coroutines.isQuiet) yield* run.nextChange(fiber)
     else if (storage.inbox === "hasNews") yield* storage.readInbox
     // The workflow's own code has called `Workflow.suspend`.
     else if (instance.suspended && state._tag !== "stopping" && state._tag !== "collecting") yield* suspend(run)
     else if (isDone()) return true
+    else if (storage.isAhead) yield* storage.savePostponed()
     else {
       const action = applyDecision(run, fiber, decideNow(run))
       if (action !== undefined) yield* action

@@ -119,7 +119,10 @@ const pauseOf = (run: WorkflowRun, isInCompensation: boolean): Halted | Suspende
  * waits end. Returns the coroutine's exit, or `undefined` if the run must pause.
  */
 const exitOf = Effect.fnUntraced(function* (run: WorkflowRun, { fiber }: Coroutine) {
-  if (!(yield* drive(run, () => fiber.pollUnsafe() !== undefined))) return undefined
+  const { storage } = run
+  // Only a success may go on with a postponed outcome. A failure must first see an interrupt, which that commit finds.
+  const isDone = () => (storage.isAhead ? fiber.pollUnsafe()?._tag === "Success" : fiber.pollUnsafe() !== undefined)
+  if (!(yield* storage.keepingOutcome(drive(run, isDone)))) return yield* Effect.as(storage.savePostponed(), undefined)
   const exit = fiber.pollUnsafe()!
   if (Exit.isFailure(exit) && run.stalls(exit.cause)) return yield* Effect.failCause(exit.cause)
   if (run.waits.size === 0) return exit

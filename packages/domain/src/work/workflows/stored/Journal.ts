@@ -206,6 +206,21 @@ export class Journal {
     return [...this.unsavedChanges.values()]
   }
 
+  /** Lets an unsaved change wait until work starts. Returns the change that replaces it. */
+  postpone(change: Change): Change {
+    const postponed: Change = { ...change, urgency: "beforeWork" }
+    this.unsavedChanges.set(labelOf(change.kind, change.name), postponed)
+    this.urgencies[change.urgency]--
+    this.urgencies.beforeWork++
+    return postponed
+  }
+
+  /** The only unsaved change, if there is exactly one, and no new event. */
+  get onlyChange(): Change | undefined {
+    const isOne = this.unsavedChanges.size === 1 && this.newEvents.length === 0
+    return isOne ? this.unsavedChanges.values().next().value : undefined
+  }
+
   /** Notes that these changes are committed. An entry that has changed again meanwhile stays unsaved. */
   saved(changes: ReadonlyArray<Change>): void {
     for (const change of changes) {
