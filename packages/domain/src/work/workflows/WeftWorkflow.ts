@@ -69,6 +69,7 @@ import { runStep } from "./operations/steps.ts"
 import { optionsOf } from "./options.ts"
 import { awaitExit, exitOf, retryUnlessGone } from "./results.ts"
 import { DataWaits } from "./run/DataWaits.ts"
+import { PromptWaits } from "./run/PromptWaits.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, CurrentStep, beforeCommand, type WorkflowRun } from "./run/WorkflowRun.ts"
 import {
@@ -395,7 +396,7 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
     function* (workflow: Workflow.Any, body: Registered["body"]) {
       yield* shared.recognizer.learnCopyOf(workflow)
       yield* checkInto(engine, workflow)
-      const code = { shared, engine, workflow, body, knownPatches: new Set<string>() }
+      const code = { shared, engine, workflow, body, knownPatches: new Set<string>(), promptWaits: new PromptWaits() }
       if (checked !== undefined) return void checked.push({ code, context: yield* Effect.context<never>() })
       yield* startCleanupTasks
       const watch = yield* dataWaits.watcher(concurrency)

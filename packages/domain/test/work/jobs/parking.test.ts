@@ -13,7 +13,7 @@ import { describe, expect } from "vitest"
 import { encodePart } from "../../../src/core/keys/KeyCodec.ts"
 import { Operation } from "../../../src/unstable.ts"
 import { DJobs, Lock, Store } from "../../../src/index.ts"
-import { LendSlot } from "../../../src/work/jobs/worker/LentSlots.ts"
+import { Slot } from "../../../src/work/jobs/worker/LentSlots.ts"
 import type { RunningHandlers } from "../../../src/data/leases/workerLifecycle.ts"
 import { runWorker } from "../../../src/work/jobs/worker/runWorker.ts"
 import { SharedPermits } from "../../../src/work/jobs/worker/SharedPermits.ts"
@@ -173,7 +173,7 @@ describe("parking and pending work", () => {
   })
 
   test("a worker stays awake while a waiting handler has released its slot", function* ({ millisUntil, note, start }) {
-    const lend = Effect.flatMap(LendSlot, (lend) => lend(Effect.sleep(2 * minute)))
+    const lend = Effect.flatMap(Slot, ({ lend }) => lend(Effect.sleep(2 * minute)))
     yield* start(mails.worker((name) => Effect.andThen(lend, note(name))))
     expect(yield* millisUntil("a", mails.add("a"), 3 * minute)).toBeLessThan(2 * minute + second)
   })

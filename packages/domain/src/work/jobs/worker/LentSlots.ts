@@ -4,6 +4,9 @@
  *
  * Only the dispatcher gives slots back, and only between two dispatches. So a returning lender and a job that is being
  * taken never get the same slot. While both want slots, they alternate, so neither starves the other.
+ *
+ * A handler that expects a very short wait can instead *keep* its slot, for as long as the worker has a spare one. No
+ * job waits for it then, so it overtakes none when it continues.
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
@@ -28,8 +31,20 @@ const maxReturnMillis = 3_000
  */
 type Lend = (wait: Effect.Effect<unknown>, pinnedUntil?: Effect.Effect<unknown>) => Effect.Effect<boolean>
 
-export const LendSlot = /* @__PURE__ */ Context.Reference<Lend>("@weft/domain/LendSlot", {
-  defaultValue: () => () => Effect.succeed(false)
+/** What a handler can do with its slot while it waits. */
+export interface Slot {
+  readonly lend: Lend
+  /** Whether the worker has a spare slot, and knows of no pause or limit of its queue. */
+  readonly mayKeep: () => boolean
+  /**
+   * Keeps the slot until `wait` ends, and calls `onWanted` if `mayKeep` turns `false` meanwhile. `wait` says whether the
+   * handler has more to do. Returns `false` if it must not do that, because the queue is paused or has a limit.
+   */
+  readonly keep: (wait: Effect.Effect<boolean>, onWanted: () => void) => Effect.Effect<boolean>
+}
+
+export const Slot = /* @__PURE__ */ Context.Reference<Slot>("@weft/domain/Slot", {
+  defaultValue: () => ({ lend: () => Effect.succeed(false), mayKeep: () => false, keep: () => Effect.succeed(false) })
 })
 
 /** What the lenders need of their worker. */
@@ -42,14 +57,17 @@ interface Worker {
   readonly untilUnpaused: Effect.Effect<unknown>
   /** Whether the queue is neither paused nor limited now. */
   readonly isOpen: Effect.Effect<boolean>
+  readonly mayKeep: Slot["mayKeep"]
 }
 
-export class LentSlots {
+export class LentSlots implements Slot {
   private readonly worker: Worker
   /** A latch for each lender, which opens when it has a slot again. */
   private readonly lenders = new Set<Latch.Latch>()
   /** The lenders that want a slot, the first to ask first. */
   private readonly returning = new Set<Latch.Latch>()
+  /** The `onWanted` of each handler that keeps its slot. */
+  private readonly keepers = new Set<() => void>()
   private areLendersNext = true
 
   constructor(worker: Worker) {
@@ -84,6 +102,15 @@ export class LentSlots {
       )
     })
 
+  readonly mayKeep: Slot["mayKeep"] = () => this.worker.mayKeep()
+
+  readonly keep: Slot["keep"] = (wait, onWanted) =>
+    Effect.acquireUseRelease(
+      Effect.sync(() => this.keepers.add(onWanted)),
+      () => Effect.flatMap(wait, (goesOn) => (goesOn ? this.worker.isOpen : Effect.succeed(true))),
+      () => Effect.sync(() => this.keepers.delete(onWanted))
+    )
+
   private forget(slot: Latch.Latch): void {
     this.lenders.delete(slot)
     this.returning.delete(slot)
@@ -91,9 +118,10 @@ export class LentSlots {
 
   /**
    * Gives up to `free` slots back, unless the dispatcher `wantsJobs` and is next in the alternation. Returns how many
-   * free slots are left.
+   * free slots are left. Also tells the handlers that keep their slots if they no longer may.
    */
   giveBack(free: number, wantsJobs: boolean): number {
+    if (this.keepers.size > 0 && !this.mayKeep()) for (const onWanted of this.keepers) onWanted()
     if (free <= 0) return 0
     const slots = this.areLendersNext || !wantsJobs ? [...this.returning].slice(0, free) : []
     this.areLendersNext = slots.length < free

@@ -21,6 +21,7 @@ import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
 import { type AnyFiber } from "../../../stm/interop/fibers.ts"
 import type * as DJobs from "../../jobs/DJobs.ts"
+import { Slot } from "../../jobs/worker/LentSlots.ts"
 import { UnreadableWork } from "../../jobs/worker/SetAsideJobs.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { InWorkflow } from "../../../stm/context/inWorkflow.ts"
@@ -51,6 +52,7 @@ import { Failures } from "./Failures.ts"
 import { History, idOf } from "./History.ts"
 import { OwnedWork } from "./OwnedWork.ts"
 import { Patches } from "./Patches.ts"
+import { promptMillis, type PromptWaits } from "./PromptWaits.ts"
 import { ReplayedValues } from "./ReplayedValues.ts"
 import type { RunState, Shared, State } from "./RunState.ts"
 import { RunStorage } from "./RunStorage.ts"
@@ -110,6 +112,7 @@ export interface Worker {
   readonly workflow: Workflow.Any
   /** The names with which its code has called `patched`. */
   readonly knownPatches: Set<string>
+  readonly promptWaits: PromptWaits
 }
 
 export class WorkflowRun implements RunState {
@@ -120,9 +123,12 @@ export class WorkflowRun implements RunState {
   readonly journal: Journal
   /** Open once the worker stops. The run then leaves all further steps to another worker. */
   readonly stopped: Latch.Latch
+  /** The run's slot in its worker's `concurrency`. `drive.ts` sets it. */
+  slot: Slot = Slot.defaultValue()
+  readonly promptWaits: PromptWaits
   /**
-   * `false` if the run has lent its concurrency slot to another execution while it slept, and won't get it back. The
-   * run then ends, as if the worker stopped.
+   * `false` if the run has lent its slot while it slept, and won't get it back, or its queue was paused or limited while
+   * it waited. The run then ends, as if the worker stopped.
    */
   hasSlot = true
   /** Whether the run has suspended although it had more to do. The next run is then due immediately. */
@@ -180,7 +186,7 @@ export class WorkflowRun implements RunState {
   private sleeper: { readonly latch: Latch.Latch; readonly dispatcher: SchedulerDispatcher } | undefined
 
   constructor(
-    { knownPatches, shared, workflow }: Worker,
+    { knownPatches, promptWaits, shared, workflow }: Worker,
     job: WorkflowRun["job"],
     journal: Journal,
     stopped: Latch.Latch,
@@ -188,6 +194,7 @@ export class WorkflowRun implements RunState {
   ) {
     this.stopped = stopped
     this.shared = shared
+    this.promptWaits = promptWaits
     this.ref = [workflow._tag, job.id]
     this.job = job
     this.instance = WorkflowInstance.initial(workflow, job.id)
@@ -524,6 +531,8 @@ export class WorkflowRun implements RunState {
     const { coroutine, compensations, kind, label, name, path } = wait
     const isNewSignal = kind === "signal" && !isTimer(name) && this.history.eventOf(wait.id) === undefined
     const headStart = isNewSignal ? { cameMillis: entry.at, deliveredMillis: this.nowMillis } : wait.headStart
+    const began = isNewSignal ? (this.journal.get("owned", name) ?? this.journal.get("awaited", label)) : undefined
+    if (began !== undefined && entry.at - began.at <= promptMillis) this.promptWaits.notePrompt()
     const isAfterCancel = isCancelled(wait)
     // The history needs an event only where a replay could take another order. With rivals, the event must be stored
     // before further work. A step without rivals needs none. A signal needs one, because it may come before or after an

@@ -11,7 +11,7 @@ import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { Store } from "../../../stm/store/Store.ts"
-import { LendSlot } from "../../jobs/worker/LentSlots.ts"
+import { Slot } from "../../jobs/worker/LentSlots.ts"
 import { tracked } from "../../../data/leases/LocalWork.ts"
 import { isTimer, labelIn, labelOf } from "../stored/entries.ts"
 import { now, WorkflowFailed } from "../stored/Executions.ts"
@@ -175,8 +175,28 @@ const lend = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
   if (announcement.length > 0 || mustSave(run) || journal.hasUnsaved("later")) return storage.save(announcement)
   if (storage.inbox !== "watched") return watchInbox(run)
   const pinnedUntil = isPinned(run) ? asEngine(storage.untilInterrupted, run.shared) : undefined
-  const returned = fiber.getRef(LendSlot)(run.nextChange(fiber, untilMillis - nowMillis), pinnedUntil)
+  const returned = run.slot.lend(run.nextChange(fiber, untilMillis - nowMillis), pinnedUntil)
   return Effect.map(tracked(Store, "sleeping", returned), (hasSlot) => void (run.hasSlot = hasSlot))
+}
+
+/** Like `wait`, for a signal or a child that is expected soon. It commits nothing that a wait for a step would not. */
+const keep = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action => {
+  const { nowMillis, promptWaits, storage } = run
+  if (mustSave(run)) return storage.save()
+  if (storage.inbox !== "watched") return watchInbox(run)
+  const change = Effect.map(run.nextChange(fiber, untilMillis - nowMillis), (hasCome) => {
+    if (!hasCome) promptWaits.noteVainStay()
+    else if (storage.inbox === "hasNews") promptWaits.notePrompt()
+    return hasCome
+  })
+  return Effect.map(
+    run.slot.keep(change, () => run.changed()),
+    (mayGoOn) => {
+      run.hasSlot = mayGoOn
+      // The news stays in the inbox, as it would for a suspended execution. The suspension finds it there.
+      if (!mayGoOn && storage.inbox === "hasNews") storage.inbox = "read"
+    }
+  )
 }
 
 const interruptFunction = (run: WorkflowRun): void => {
@@ -231,6 +251,8 @@ const applyDecision = (run: WorkflowRun, fiber: AnyFiber, decision: Decision): A
       return checkJournalLimits(run, decision.waits.length) ?? start(run, decision.waits)
     case "wait":
       return wait(run, fiber, decision.untilMillis)
+    case "keep":
+      return keep(run, fiber, decision.untilMillis)
     case "lend":
       return checkJournalLimits(run, 0) ?? lend(run, fiber, decision.untilMillis)
     case "stall":
@@ -300,6 +322,7 @@ const driveDry = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => bo
 export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () => boolean) {
   if (run.isDry) return yield* driveDry(run, isDone)
   const fiber = yield* Effect.fiber
+  run.slot = fiber.getRef(Slot)
   while (true) {
     run.nowMillis = Math.max(run.nowMillis, yield* now)
     const { instance, journal, state, storage } = run

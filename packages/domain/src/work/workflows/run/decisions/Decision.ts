@@ -37,9 +37,9 @@ type Advance = { readonly _tag: "start"; readonly waits: ReadonlyArray<Wait> } |
 
 /**
  * Stays in this process until something changes. With `lend`, another execution may use the run's concurrency slot
- * meanwhile.
+ * meanwhile. With `keep`, the run also wakes if its worker needs that slot.
  */
-type Stay = { readonly _tag: "wait" | "lend"; readonly untilMillis: number }
+type Stay = { readonly _tag: "wait" | "lend" | "keep"; readonly untilMillis: number }
 
 /** Ends the run. After `handOver`, the next run is due immediately. */
 type EndRun = { readonly _tag: "suspend" | "handOver" }

@@ -2,7 +2,9 @@
  * Decides whether a run with nothing to deliver or start stays in its process, or suspends. A suspension frees the
  * worker, but costs some commits and a replay.
  */
-import { childSignal, type Entry } from "../../stored/entries.ts"
+import { isTestClock } from "../../../../backend/time/StoreClock.ts"
+import { childSignal, type Entry, isTimer } from "../../stored/entries.ts"
+import { promptMillis } from "../PromptWaits.ts"
 import type { Wait } from "../Wait.ts"
 import { wakesByItself } from "../Coroutine.ts"
 import type { WorkflowRun } from "../WorkflowRun.ts"
@@ -72,14 +74,23 @@ const staysForSleep = ({ journal, nowMillis, startMillis }: WorkflowRun, dueMill
 }
 
 /**
- * Whether the run lends its slot until `dueMillis`, instead of suspending. A paused wait needs the end of the run: its
- * fault is reported then, or the next run starts it again.
+ * Whether an idle run may stay to save a replay. A paused wait needs the end of the run: its fault is reported then, or
+ * the next run starts it again.
  */
-const lendsSlotUntil = ({ journal, mustLeave, nowMillis, waits }: WorkflowRun, dueMillis: number): boolean =>
-  journal.size > longJournal.minEntries &&
-  Math.floor(dueMillis - nowMillis) <= longJournal.maxMillis &&
-  !mustLeave &&
-  ![...waits.values()].some(({ state }) => state._tag === "paused")
+const mayStay = (run: WorkflowRun): boolean =>
+  !hasPermit(run) && !run.mustLeave && !run.waits.values().some(({ state }) => state._tag === "paused")
+
+/** Whether the run lends its slot until `dueMillis`, instead of suspending. */
+const lendsSlotUntil = ({ journal, nowMillis }: WorkflowRun, dueMillis: number): boolean =>
+  journal.size > longJournal.minEntries && Math.floor(dueMillis - nowMillis) <= longJournal.maxMillis
+
+/** Whether the run keeps its slot for a prompt signal or child. A `TestClock` would never end that stay. */
+const keepsSlotUntil = (run: WorkflowRun, untilMillis: number): boolean =>
+  run.promptWaits.areExpected &&
+  run.nowMillis < untilMillis &&
+  run.waits.values().some(({ kind, name }) => kind === "signal" && !isTimer(name)) &&
+  run.slot.mayKeep() &&
+  !isTestClock(run.shared.store.engine.clock)
 
 /** Returns how long after its last event a parent waits for the next child to end (`linger`). */
 const childWaitMillis = (run: WorkflowRun): number => {
@@ -116,6 +127,9 @@ export const waitOrSuspend = (run: WorkflowRun, waits: ReadonlyArray<Wait>): Dec
   const stayMillis = lingerMillis(run)
   const stay = stayMillis > 0 ? waitUntil(run, Math.min(dueMillis, run.lastEventMillis + stayMillis)) : undefined
   if (stay !== undefined) return stay
-  const lends = isPinned(run) || (!hasPermit(run) && lendsSlotUntil(run, dueMillis))
-  return lends ? { _tag: "lend", untilMillis: dueMillis } : { _tag: "suspend" }
+  if (isPinned(run) || (mayStay(run) && lendsSlotUntil(run, dueMillis))) return { _tag: "lend", untilMillis: dueMillis }
+  // If a sleep ends first, `staysForSleep` has decided against a stay.
+  const untilMillis = run.lastEventMillis + promptMillis
+  const keeps = untilMillis < dueMillis && mayStay(run) && keepsSlotUntil(run, untilMillis)
+  return keeps ? { _tag: "keep", untilMillis } : { _tag: "suspend" }
 }
