@@ -109,6 +109,11 @@ export class SchemaDrawer {
       [Schema.Boolean, [true, false]],
       [Schema.Literal(1), [1, 1, 1, "1", true, 2]],
       [Schema.Literal("a").check(Schema.makeFilter(() => false)), ["a"]],
+      [Schema.Literals(["a", "b"]), ["a", "b", "c"]],
+      [Schema.Literals(["a", "b"]).check(Schema.makeFilter((text) => text === "a")), ["a", "b"]],
+      [Schema.Union([Schema.Literal("a"), Schema.Literal("b").transform("c")]), ["a", "b", "c"]],
+      [Schema.Union([Schema.Literal("a"), Schema.Literal("a")], { mode: "oneOf" }), ["a"]],
+      [Schema.Union([Schema.Literal("a"), Schema.Int]), ["a", 1]],
       [Schema.NumberFromString, integers],
       [Schema.BigInt, bigints]
     ])

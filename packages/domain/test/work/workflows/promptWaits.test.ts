@@ -13,7 +13,9 @@ const soon = Effect.sleep(200)
 const queue = executions.queue("Law")
 
 /** Starts a worker that has seen one prompt signal. `runs` has the key of each later run. */
-const openWarm = Effect.fnUntraced(function* (...[body, scheduling = byPriority, options]: Parameters<typeof openShop>) {
+const openWarm = Effect.fnUntraced(function* (
+  ...[body, scheduling = byPriority, options]: Parameters<typeof openShop>
+) {
   const runs: Array<string> = []
   const code = (key: string) => (key === "first" ? signal("go") : Effect.suspend(() => (runs.push(key), body(key))))
   const shop = yield* openShop(code, scheduling, options)
@@ -69,7 +71,9 @@ law("an execution is suspended a second after its wait began, and no signal arou
 })
 
 law("a signal after a pause neither starts a step nor ends its execution", function* ({ does, log }) {
-  const { send, start, stateOf } = yield* openWarm((key) => inOrder(signal("go"), key === "a" ? does("a") : Effect.void))
+  const { send, start, stateOf } = yield* openWarm((key) =>
+    inOrder(signal("go"), key === "a" ? does("a") : Effect.void)
+  )
   const states = Effect.all([stateOf("a"), stateOf("b")])
   yield* inOrder(start("a"), start("b"), soon, Tx.transact(inOrder(queue.pause, send("a"), send("b"))), wait3s)
   assert.deepStrictEqual([log, yield* states], [[], ["ready", "ready"]])
@@ -106,7 +110,10 @@ law("a stay delays neither an interrupt nor a shutdown", function* () {
 
 const notPrompt = {
   "only sleeps": [sleep("long", 5_000), "suspended"],
-  "has broken a rule": [inParallel(signal("go"), inOrder(step("twice", Effect.void), step("twice", Effect.void))), "failed"]
+  "has broken a rule": [
+    inParallel(signal("go"), inOrder(step("twice", Effect.void), step("twice", Effect.void))),
+    "failed"
+  ]
 } as const
 for (const [what, [code, state]] of Object.entries(notPrompt))
   law(`a run that ${what} does not stay`, function* () {

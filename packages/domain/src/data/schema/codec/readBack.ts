@@ -207,13 +207,17 @@ const absent: unique symbol = Symbol("absent")
 
 const fieldOf = (fields: Fields, name: PropertyKey): unknown => (Object.hasOwn(fields, name) ? fields[name] : absent)
 
+const typesOf = memoize(
+  (ast: SchemaAST.Objects) => new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
+)
+
 const structDiff = (
   ast: SchemaAST.Objects,
   written: Fields,
   read: Fields,
   isStrict: boolean
 ): RoundTripDiff | undefined => {
-  const types = new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
+  const types = typesOf(ast)
   const names = ast.indexSignatures.length === 0 ? types.keys() : new Set([...types.keys(), ...Object.keys(written)])
   return firstDiff(names, (name) => {
     // An instance of a class may have a getter for a declared field. So such a field is read even if it is not an own

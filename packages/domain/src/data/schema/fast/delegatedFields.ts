@@ -1,6 +1,6 @@
 /**
  * Delegates one field of a struct to `SchemaBinary`, if the fast codec does not know its format. That covers records,
- * JSON, and declared types such as `URL` or `HashMap`. `NodeCodec.ts` defines its terms.
+ * `Unknown`, and declared types such as `URL` or `HashMap`. `NodeCodec.ts` defines its terms.
  *
  * Except in a row, the bytes of a field don't depend on the other fields. So `SchemaBinary` converts a struct that has
  * only this field. It writes a frame with a size, the envelope byte, and the field with its id. That frame is the
@@ -34,7 +34,8 @@ export const delegatedCodec = (name: string, type: SchemaAST.AST): NodeCodec => 
   const order = isTransformed(type) ? identity : ordererOf(type)
   const emptyFrame = Uint8Array.of(1, envelopeByte)
   return makeCodec("delegated", {
-    handlesAbsence: true,
+    // Only a transformation can give an absent field a value.
+    handlesAbsence: isTransformed(type),
     copy: (input) => {
       const frame = encode(input === absent ? {} : { [name]: input }) as Uint8Array
       // U+FFFD may have replaced a lone surrogate, which `Codec` refuses.

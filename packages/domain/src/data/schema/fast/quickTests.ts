@@ -23,15 +23,25 @@ export const quickTestOf = (ast: SchemaAST.AST): ((input: unknown) => boolean) |
   }
 }
 
+/** Like `quickTestOf`, and also for a union of distinct strings. */
+const partTestOf = (ast: SchemaAST.AST): ReturnType<typeof quickTestOf> => {
+  if (ast._tag !== "Union") return quickTestOf(ast)
+  if ([ast, ...ast.types].some((it) => it.checks ?? it.encoding) || ast.encodingChecks !== undefined) return undefined
+  const texts = new Set<unknown>(
+    ast.types.flatMap((it) => (it._tag === "Literal" && typeof it.literal === "string" ? it.literal : []))
+  )
+  return texts.size === ast.types.length ? (input) => texts.has(input) : undefined
+}
+
 /**
- * Returns an encoder for keys whose Schema has a quick test, or is a tuple of such Schemas. The encoder returns the
+ * Returns an encoder for keys whose Schema has a `partTestOf`, or is a tuple of such Schemas. The encoder returns the
  * encoded form of a valid key, or `undefined` if the caller must fall back on Effect's parser.
  */
 export const quickKeyOf = (ast: SchemaAST.AST): ((input: unknown) => unknown) | undefined => {
-  const isValid = quickTestOf(ast)
+  const isValid = partTestOf(ast)
   if (isValid !== undefined) return (input) => (isValid(input) ? input : undefined)
   if (ast._tag !== "Arrays" || ast.rest.length > 0 || ast.elements.some(SchemaAST.isOptional)) return undefined
-  const tests = ast.elements.map(quickTestOf)
+  const tests = ast.elements.map(partTestOf)
   if (tests.includes(undefined) || (ast.checks ?? ast.encodingChecks ?? ast.encoding) !== undefined) return undefined
   return (input) => {
     if (!Array.isArray(input) || input.length !== tests.length) return undefined
