@@ -21,10 +21,15 @@ export const storeMillis = (capabilities: Capabilities, clock: Clock.Clock): num
 /** Makes a call whose response has the store's time. */
 export const askForTime = (backend: Backend["Service"]) => Effect.asVoid(backend.read({ keys: [], ranges: [] }))
 
+/** Returns the time of a store for a fiber with `clock`, unless the store must be asked first. */
+export const knownStoreMillis = (capabilities: Capabilities, clock: Clock.Clock): number | undefined =>
+  followedClock(capabilities, clock)?.isInDoubt() === true ? undefined : storeMillis(capabilities, clock)
+
 /** Returns the time of a store. If the store must be asked and does not respond, returns the estimate. */
 export const storeNow = (backend: Backend["Service"]): Effect.Effect<number> =>
   Clock.clockWith((clock) => {
-    const now = Effect.sync(() => storeMillis(backend.capabilities, clock))
-    const isInDoubt = followedClock(backend.capabilities, clock)?.isInDoubt() === true
-    return isInDoubt ? Effect.andThen(Effect.ignore(askForTime(backend)), now) : now
+    const millis = knownStoreMillis(backend.capabilities, clock)
+    return millis === undefined
+      ? Effect.map(Effect.ignore(askForTime(backend)), () => storeMillis(backend.capabilities, clock))
+      : Effect.succeed(millis)
   })

@@ -98,23 +98,22 @@ const framePattern = /^\(?([\w$]+)\)? ?=> ?[\w$]+\(\(?([\w$]+)\)? ?=>[^?]+\?[^:]
 
 /** Recognizes the compensations of each copy of Effect that `learnCopyOf` has sampled. */
 export class Recognizer {
-  private readonly frameTexts = new Set<string>()
+  /** A `Set` would hash the source of each frame at each step. */
+  private readonly frameTexts: Array<string> = []
   private readonly finalizerTexts = new Set<string>()
 
   learnCopyOf(workflow: Workflow.Any): Effect.Effect<void> {
     return Effect.map(sampleTexts(workflow), ({ finalizerText, frameText }) => {
-      this.frameTexts.add(frameText)
+      if (!this.frameTexts.includes(frameText)) this.frameTexts.push(frameText)
       this.finalizerTexts.add(finalizerText)
     })
   }
 
-  readonly isCompensation = ({ payload }: Frame): boolean => this.frameTexts.has(String(payload))
-
-  /**
-   * Whether a frame looks like a compensation, even if minified, but comes from a copy of Effect that was not sampled.
-   */
-  readonly isOfOtherCopy = (frame: Frame): boolean =>
-    !this.isCompensation(frame) && framePattern.test(String(frame.payload))
+  /** `ofOtherCopy`: the frame looks like a compensation, even if minified, but its copy of Effect was not sampled. */
+  kindOf({ payload }: Frame): "compensation" | "ofOtherCopy" | undefined {
+    const text = String(payload)
+    return this.frameTexts.includes(text) ? "compensation" : framePattern.test(text) ? "ofOtherCopy" : undefined
+  }
 
   /**
    * Whether a finalizer was added by `Workflow.addFinalizer`. Any other finalizer only releases a resource of one run.

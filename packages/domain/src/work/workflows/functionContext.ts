@@ -113,11 +113,8 @@ const randomOf = (run: WorkflowRun, real: Random): Random => {
   return hasSeed(run) ? Object.assign({ nextDoubleUnsafe, nextIntUnsafe }, { [realService]: real }) : real
 }
 
-/**
- * By default, Effect makes a step of each sleep of up to 60 seconds, which would count against `concurrency` and delay
- * a stop. So all sleeps outside a step are durable, and `waitOrSuspend.ts` decides which stay in their run.
- */
-const defaults = Context.make(InMemoryThreshold, Duration.zero)
+/** Effect copies a context that gets more than 8 further services, unless told otherwise. Each step adds more. */
+const maxAddedServices = 16
 
 /** Returns the context of the function and its finalizers in one run. `outer` is the context of the worker. */
 export const contextOf = (
@@ -129,17 +126,22 @@ export const contextOf = (
   const hasSalt = run.journal.has("generation") || run.journal.get("start")!.prefix !== undefined
   // An interrupted execution must end, and a refused read would skip the releases behind it.
   const mayRead = () => !hasSeed(run) || run.mustEnd || !isInFunction(run, Fiber.getCurrent()!)
+  const services = new Map(outer.mapUnsafe)
+  const set = <I, S>({ key }: Context.Key<I, S>, service: NoInfer<S>) => services.set(key, service)
   // The workflow gets the store of its own layer, which may differ from that of the engine.
-  return Context.merge(defaults, Context.omit(Store)(outer)).pipe(
-    Context.add(WorkflowInstance, run.instance),
-    Context.add(WorkflowEngine, engine),
-    Context.add(CurrentRun, run),
-    Context.add(Clock, clockOf(run, Context.get(outer, Clock))),
-    Context.add(Random, randomOf(run, Context.get(outer, Random))),
-    Context.add(InWorkflow, (holds, read) =>
-      read !== undefined && mayRead() ? undefined : run.refuse(refusalOfStore(run, holds, read))
-    ),
-    Context.add(WebCrypto, hasSalt ? withSalt(crypto, run.ref[1], (key) => saltOf(run, key)) : crypto),
-    Context.add(TakeOverItem, (item) => takeOverItem(run, item))
+  services.delete(Store.key)
+  // By default, Effect makes a step of each sleep of up to 60 seconds, which would count against `concurrency` and delay
+  // a stop. So all sleeps outside a step are durable, and `waitOrSuspend.ts` decides which stay in their run.
+  if (!services.has(InMemoryThreshold.key)) set(InMemoryThreshold, Duration.zero)
+  set(WorkflowInstance, run.instance)
+  set(WorkflowEngine, engine)
+  set(CurrentRun, run)
+  set(Clock, clockOf(run, Context.get(outer, Clock)))
+  set(Random, randomOf(run, Context.get(outer, Random)))
+  set(InWorkflow, (holds, read) =>
+    read !== undefined && mayRead() ? undefined : run.refuse(refusalOfStore(run, holds, read))
   )
+  set(WebCrypto, hasSalt ? withSalt(crypto, run.ref[1], (key) => saltOf(run, key)) : crypto)
+  set(TakeOverItem, (item) => takeOverItem(run, item))
+  return Context.makeUnsafe<WorkflowEngine | WorkflowInstance>(services, { maxDepth: maxAddedServices })
 }

@@ -18,6 +18,7 @@ import * as Workflow from "effect/workflow/Workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { withoutPromise } from "../../../backend/input/promises.ts"
 import { withRealTimers } from "../../../backend/time/hostClock.ts"
+import { storeNow } from "../../../backend/time/storeTime.ts"
 import { causeWithoutSecrets } from "../../../backend/withoutSecrets.ts"
 import { messageOf } from "../../../data/leases/describeCause.ts"
 import type { AnyExit } from "../../../stm/interop/compensations.ts"
@@ -33,7 +34,7 @@ import { allowsWork } from "../run/decisions/waitStatus.ts"
 import { hasFault, type StepState, type Wait, type Work } from "../run/Wait.ts"
 import { CurrentStep, type WorkflowRun } from "../run/WorkflowRun.ts"
 import { type Entry, isTimer, labelOf, type Outcome } from "../stored/entries.ts"
-import { now, together } from "../stored/Executions.ts"
+import { together } from "../stored/Executions.ts"
 import { encodeExit } from "../stored/outcomes.ts"
 import { abortable, runInsideTransaction, type Transactor } from "./insideTransaction.ts"
 import { withFramesOf } from "../../../stm/interop/stackFrames.ts"
@@ -214,7 +215,7 @@ const workOf = (run: WorkflowRun, activity: AnyActivity, context: Context.Contex
     const compensates = state._tag === "finalizing" ? { compensates: state.compensates } : {}
     const isAfterInterrupt = state._tag === "unwinding" ? { isAfterInterrupt: true } : {}
     const entryOf = (value: Outcome) =>
-      Effect.map(Effect.provideService(now, Store, shared.store), (at) => ({
+      Effect.map(storeNow(shared.store.engine.backend), (at) => ({
         at,
         value,
         took: at - began,

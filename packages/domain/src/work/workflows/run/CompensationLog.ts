@@ -58,8 +58,9 @@ export class CompensationLog {
    */
   private adopt(frame: Frame, coroutine: Coroutine): Compensation | undefined {
     const run = this.run
-    if (!run.shared.recognizer.isCompensation(frame)) {
-      if (run.shared.recognizer.isOfOtherCopy(frame))
+    const kind = run.shared.recognizer.kindOf(frame)
+    if (kind !== "compensation") {
+      if (kind === "ofOtherCopy")
         run.refuse(
           "It uses withCompensation from a different copy of Effect than that of its Workflow.make, so Weft could lose the compensation. Use the method withCompensation of the workflow, deploy, and resume"
         )

@@ -34,6 +34,8 @@ interface Listener {
  */
 const mustAwaitBlock = ({ step }: Coroutine): boolean => step === undefined || step.innerWaits > 0
 
+const none: ReadonlyArray<Coroutine> = []
+
 export class Coroutines implements Supervisor.Supervisor {
   private readonly listener: Listener
   private readonly all = new Map<unknown, Coroutine>()
@@ -85,7 +87,7 @@ export class Coroutines implements Supervisor.Supervisor {
 
   /** Returns the absent coroutines of a step, or of the function. */
   absent(step?: OuterStep): ReadonlyArray<Coroutine> {
-    return [...this.allAbsent].filter((coroutine) => coroutine.step === step)
+    return this.allAbsent.size === 0 ? none : [...this.allAbsent].filter((coroutine) => coroutine.step === step)
   }
 
   /**
@@ -131,10 +133,12 @@ export class Coroutines implements Supervisor.Supervisor {
     if (coroutine === undefined) return
     coroutine.blockedOn = on
     this.running.delete(coroutine)
-    const fibers: ReadonlyArray<unknown> = on instanceof Set || Array.isArray(on) ? [...on] : [on]
-    const joined = fibers.flatMap((each) => this.all.get(each) ?? [])
-    if (joined.length > 0) this.listener.joins(coroutine, joined)
-    else if (on !== Effect.never) this.allAbsent.add(coroutine)
+    if (on !== Effect.never) {
+      const fibers: ReadonlyArray<unknown> = on instanceof Set || Array.isArray(on) ? [...on] : [on]
+      const joined = fibers.flatMap((each) => this.all.get(each) ?? [])
+      if (joined.length > 0) this.listener.joins(coroutine, joined)
+      else this.allAbsent.add(coroutine)
+    }
     if (mustAwaitBlock(coroutine)) this.listener.changed()
   }
 

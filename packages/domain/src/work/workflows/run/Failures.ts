@@ -105,6 +105,7 @@ export class Failures {
    * which is the function or one step, as followed by something else.
    */
   asked(label: string, coroutine: Coroutine, hasCompensation: boolean): void {
+    if (this.all.size === 0) return
     const [, name] = splitLabel(label)
     // The backoff of `Activity.retry` and a further attempt of the same step are not a reaction to the failure.
     if (name.includes(prefixes.retry)) return
@@ -138,6 +139,7 @@ export class Failures {
    * clearly led to `cause`, and offers all removed ones as choices for an operator.
    */
   take(cause: Cause.Cause<unknown> | undefined, outer: Path = []): Repair {
+    if (this.all.size === 0) return { forget: [], choices: {} }
     const inside = [...this.all].filter(([, { coroutine }]) =>
       outer.every((segment, i) => coroutine.path[i] === segment)
     )

@@ -101,7 +101,7 @@ export class History {
    * path ends with a running number.
    */
   newPath(around: Path, label: string): Path {
-    const key = idOf([...around, label])
+    const key = around.length === 0 ? label : idOf([...around, label])
     const count = (this.counts.get(key) ?? 0) + 1
     this.counts.set(key, count)
     return [...around, `${label}#${count}`]
@@ -129,7 +129,7 @@ export class History {
    * than in the stored order. Storing it again gives the next replay the order of this run.
    */
   take(path: Path, needsEvent: boolean): boolean {
-    const stored = this.eventOf(idOf(path))
+    const stored = this.isEmpty ? undefined : this.eventOf(idOf(path))
     if (stored !== undefined) stored.state = "taken"
     if (stored === undefined && !needsEvent) return false
     if (isInsideStep(path)) return stored === undefined
@@ -141,6 +141,11 @@ export class History {
   /** Discards the stored event of a wait, so that the wait may end differently. */
   discard(id: string): void {
     this.eventOf(id)!.state = "taken"
+  }
+
+  /** Whether earlier runs have stored no event. */
+  get isEmpty(): boolean {
+    return this.events.length === 0
   }
 
   /** The first pending event. The replay is over if there is none. */
@@ -164,8 +169,8 @@ export class History {
    * only those that come after the last event that this run has taken.
    */
   deliveredInside(id: string, when: "ever" | "later" = "ever"): Array<string> {
-    const events = (this.inside.get(id) ?? []).filter(({ position }) => when === "ever" || position > this.lastPosition)
-    return events.flatMap(({ how, path }) => (isDelivery(how) ? labelIn(path.at(-1)!) : []))
+    const events = this.inside.get(id)?.filter(({ position }) => when === "ever" || position > this.lastPosition)
+    return events?.flatMap(({ how, path }) => (isDelivery(how) ? labelIn(path.at(-1)!) : [])) ?? []
   }
 
   /**
@@ -173,12 +178,12 @@ export class History {
    * may skip the code inside, and would otherwise not detect that other code reuses these labels.
    */
   reserveNamesInside(path: Path): void {
-    for (const label of this.deliveredInside(idOf(path))) this.reserved.set(label, path)
+    if (this.inside.size > 0) for (const label of this.deliveredInside(idOf(path))) this.reserved.set(label, path)
   }
 
   /** Whether a wait has a name that is reserved for another step or race. */
   isUsedElsewhere(path: Path): boolean {
-    const owner = this.reserved.get(labelIn(path.at(-1)!))
+    const owner = this.reserved.size > 0 ? this.reserved.get(labelIn(path.at(-1)!)) : undefined
     return owner !== undefined && owner.some((segment, i) => segment !== path[i])
   }
 

@@ -7,8 +7,10 @@
  * the next decision, `beforeWork` before any work starts or the run waits, and `later` with some later commit. So
  * nothing outside the process can depend on a change that a crash would lose.
  */
+import { Clock } from "effect/Clock"
 import * as Effect from "effect/Effect"
 import type * as Scope from "effect/Scope"
+import { knownStoreMillis } from "../../../backend/time/storeTime.ts"
 import type { AnyFiber } from "../../../stm/interop/fibers.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { Slot } from "../../jobs/worker/LentSlots.ts"
@@ -323,8 +325,9 @@ export const drive = Effect.fnUntraced(function* (run: WorkflowRun, isDone: () =
   if (run.isDry) return yield* driveDry(run, isDone)
   const fiber = yield* Effect.fiber
   run.slot = fiber.getRef(Slot)
+  const [{ capabilities }, clock] = [run.shared.store.engine.backend, fiber.getRef(Clock)]
   while (true) {
-    run.nowMillis = Math.max(run.nowMillis, yield* now)
+    run.nowMillis = Math.max(run.nowMillis, knownStoreMillis(capabilities, clock) ?? (yield* now))
     const { instance, journal, state, storage } = run
     if (state._tag === "closed") return state.broken === undefined ? false : yield* Effect.failCause(state.broken)
     if (journal.hasUnsaved("now")) yield* storage.saveOrPostpone()

@@ -19,15 +19,25 @@ const idOf = (kind: string, group: string, key: string) =>
     : Workflow.make(group, { payload: Schema.Struct({}), idempotencyKey: () => key }).executionId({})
 
 export class WaitNames {
+  /** Each wait of each run is added, and few runs search. So the first search works out the names. */
+  private readonly unindexed: Array<string>
   private readonly names = new Set<string>()
   /** The workflows of the children, and the queues of the items. */
   private readonly groups = new Map<string, Set<string>>()
 
   constructor(labels: Iterable<string> = []) {
-    for (const label of labels) this.add(label)
+    this.unindexed = [...labels]
   }
 
   add(label: string): void {
+    this.unindexed.push(label)
+  }
+
+  private updateIndex(): void {
+    if (this.unindexed.length > 0) for (const label of this.unindexed.splice(0)) this.index(label)
+  }
+
+  private index(label: string): void {
     const [kind, name] = partsOf(label)
     let spellings = givenNamesOf(label)
     if (kind === "child" || kind === "item") {
@@ -39,11 +49,13 @@ export class WaitNames {
   }
 
   hasLabel(label: string): boolean {
+    this.updateIndex()
     return this.names.has(waitNameOf(label))
   }
 
   /** Like `hasAny`, but hashes no key. Any child of the set matches a child, and any item an item. */
   mayHaveAny(waitNames: ReadonlyArray<string>): boolean {
+    this.updateIndex()
     return waitNames.some((name) => this.names.has(name) || this.groups.has(splitLabel(name)[0]))
   }
 
@@ -53,6 +65,7 @@ export class WaitNames {
    */
   hasAny(waitNames: ReadonlyArray<string>) {
     return Effect.gen({ self: this }, function* () {
+      this.updateIndex()
       if (waitNames.some((name) => this.names.has(name))) return true
       for (const [kind, name] of waitNames.map(splitLabel))
         for (const group of this.groups.get(kind) ?? []) {
@@ -69,10 +82,14 @@ export class WaitNames {
    */
   groupOf(waitName: string) {
     const [kind, key] = splitLabel(waitName)
+    this.updateIndex()
     return Effect.findFirst(this.groups.get(kind) ?? [], (group) => this.hasKey(kind, group, key))
   }
 
   private hasKey(kind: string, group: string, key: string) {
-    return Effect.map(idOf(kind, group, key), (id) => this.names.has(`${kind} ${group}/${id}`))
+    return Effect.map(idOf(kind, group, key), (id) => {
+      this.updateIndex()
+      return this.names.has(`${kind} ${group}/${id}`)
+    })
   }
 }

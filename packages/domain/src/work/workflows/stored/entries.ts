@@ -324,10 +324,12 @@ export const prefixes = {
   child: "child/"
 } as const
 
+const allPrefixes: ReadonlyArray<string> = Object.values(prefixes)
+
 /** Whether a label is of something that the execution does itself. A signal from outside is not. */
 export const isWork = (label: string): boolean => {
   const [kind, name] = splitLabel(label)
-  return kind !== "signal" || Object.values(prefixes).some((prefix) => name.startsWith(prefix))
+  return kind !== "signal" || allPrefixes.some((prefix) => name.startsWith(prefix))
 }
 
 /** The name by which an operator chooses a step, a child or an item, with all its attempts. */

@@ -51,6 +51,10 @@ export type Read = (
 
 const readPlainly: Read = (codec, json, members) => codec.decode(json, members)
 
+/** Most Schemas convert at once, and need no other context. */
+const withTimers = <A, E>(self: Effect.Effect<A, E>): Effect.Effect<A, E> =>
+  Exit.isExit(self) ? self : onRealTimers(self)
+
 const codecs = new WeakMap<Schema.Constraint, Codec>()
 
 export const jsonCodec = (schema: Schema.Constraint): Codec => {
@@ -65,8 +69,8 @@ export const jsonCodec = (schema: Schema.Constraint): Codec => {
     const [encode, decode] = [readableEncoder(given, json), memberDecoder(given.ast, reporting)]
     const members = membersOf(given.ast)
     codec = {
-      encode: (it) => onRealTimers(encode(it)),
-      decode: (it, stored) => onRealTimers(decode(it, stored)),
+      encode: (it) => withTimers(encode(it)),
+      decode: (it, stored) => withTimers(decode(it, stored)),
       encodeAgain: (it) => onRealTimers(Schema.encodeUnknownEffect(json)(it)),
       decodeAnyMember: (it) => onRealTimers(Schema.decodeUnknownEffect(reporting)(it)),
       mayUseDefaults: ast !== given.ast,
@@ -130,7 +134,8 @@ const restoreFrames = (
 /** An error that does not match its Schema is stored as a defect. Dies if a value does not match. */
 export const encodeExit = (schemas: Schemas, exit: Exit.Exit<unknown, unknown>): Effect.Effect<Outcome> => {
   const { encode, label } = jsonCodec(Exit.isSuccess(exit) ? schemas.successSchema : schemas.errorSchema)
-  if (Exit.isSuccess(exit)) return Effect.map(Effect.orDie(encode(exit.value)), (value) => ({ value, ...label }))
+  if (Exit.isSuccess(exit))
+    return Effect.mapEager(Effect.catchEager(encode(exit.value), Effect.die), (value) => ({ value, ...label }))
   const reasons = Effect.forEach(exit.cause.reasons, (reason): Effect.Effect<{}> => {
     if (reason._tag !== "Fail") return reason._tag === "Die" ? encodeDefect(reason.defect) : Effect.succeed({})
     return Effect.matchEffect(encode(withoutSecrets(schemas.errorSchema, reason.error)), {
@@ -163,7 +168,7 @@ export const decodeExit = (
   // The cast is right, because only `encodeExit` makes what is stored as an outcome.
   const outcome = json as Outcome
   if ("value" in outcome)
-    return Effect.map(read(jsonCodec(schemas.successSchema), outcome.value, outcome.members), Exit.succeed)
+    return Effect.mapEager(read(jsonCodec(schemas.successSchema), outcome.value, outcome.members), Exit.succeed)
   const reasons = Effect.forEach(
     outcome.cause,
     (reason, i): Effect.Effect<Cause.Reason<unknown>, Schema.SchemaError> => {

@@ -57,6 +57,7 @@ export const replayNextEvent = (run: WorkflowRun): Decision | undefined =>
  */
 export const catchUpWithHistory = (run: WorkflowRun, unrecorded: ReadonlyArray<Wait>): Decision | undefined => {
   const { history } = run
+  if (history.isEmpty) return undefined
   const stored = [...run.waits.keys(), interruptId].flatMap((id) => history.eventOf(id) ?? [])
   const later = earliest(stored, (event) => replayEvent(run, event) && event.position)
   if (later !== undefined && later.position < (history.next?.position ?? Infinity)) return replayEvent(run, later)
