@@ -71,6 +71,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/payloads.test.ts",
   "packages/domain/test/work/workflows/programs/regressions.test.ts",
   "packages/domain/test/work/workflows/progress.test.ts",
+  "packages/domain/test/work/workflows/promptWaits.test.ts",
   "packages/domain/test/work/workflows/release.test.ts",
   "packages/domain/test/work/workflows/removal.test.ts",
   "packages/domain/test/work/workflows/renames.test.ts",

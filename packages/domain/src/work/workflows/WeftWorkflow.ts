@@ -14,8 +14,9 @@
  * - **An execution that fails undoes what it has done**, even in the losing branches of a race, and stops its children.
  * - **An outage, a bug or a bad deploy stops an execution**, and neither ends nor undoes it.
  * - **A suspended execution holds no worker.** To save a replay, an execution first stays in its worker for up to a
- *   second of sleeps. With more than 60 journal entries, it stays for sleeps of up to a minute, unless its queue is
- *   limited or paused. It then lends its slot to others. `get` shows it as `running`, and `poll` as `Suspended`.
+ *   second of sleeps. If the workflow's signals or children have come promptly, it also stays a second for each. With
+ *   more than 60 journal entries, it stays for sleeps of up to a minute, unless its queue is limited or paused. It then
+ *   lends its slot to others. `get` shows it as `running`, and `poll` as `Suspended`.
  * - **A sleep inside a step** of up to a minute holds its slot, and restarts if the step is repeated. One of up to an
  *   hour frees the slot and keeps its wake-up time, but counts towards `maxActive`.
  *

@@ -17,7 +17,11 @@ const openWarm = Effect.fnUntraced(function* (
   ...[body, scheduling = byPriority, options]: Parameters<typeof openShop>
 ) {
   const runs: Array<string> = []
-  const code = (key: string) => (key === "first" ? signal("go") : Effect.suspend(() => (runs.push(key), body(key))))
+  const code = (key: string) => {
+    if (key === "first") return signal("go")
+    runs.push(key)
+    return body(key)
+  }
   const shop = yield* openShop(code, scheduling, options)
   const send = (key: string, name = "go") =>
     Effect.flatMap(shop.workflow.executionId({ key }), (id) =>
