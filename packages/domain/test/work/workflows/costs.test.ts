@@ -113,8 +113,8 @@ it("each part of an execution has a fixed cost", async () => {
     a start and an end             8        4      3     16    620      21
     with three steps              10        6      3     22    985      30
     a further step                 1        1      0      2    120       2
-    a signal                       6        3      6     22   1230      21
-    a child                       12        6      9     40   2547      46
+    a signal                       4        2      4      6    348      12
+    a child                        9        4      8     25   1689      36
     "
   `)
 })

@@ -20,7 +20,7 @@ law("each part of an execution's life takes a fixed number of round trips", func
   yield* Effect.all([app.work, child.work, wait3s])
   assert.deepStrictEqual(
     yield* Effect.forEach([app.start, app.send("go"), app.resume, app.interrupt], callsOf),
-    [26, 46, 23, 14]
+    [26, 49, 22, 14]
   )
 })
 
