@@ -80,8 +80,7 @@ withPostgres("the cost of calls on PostgreSQL", () => {
         const added = yield* costOf(Effect.provide(mails.addMany(jobs), stores[0]!))
         const run = yield* costOf(runAll(stores, count))
         assert.isBelow((added.walBytes + run.walBytes) / count, maxWalBytes)
-        // Some dispatches miss the fast path: a worker's second one, which unregisters it as idle, and any that shares
-        // its batch with a range read.
+        // Some dispatches miss the fast path, such as a worker's second one, which unregisters it as idle.
         assert.isAbove(run.fastInserts, count / 2)
       }
     }).pipe(
@@ -132,6 +131,12 @@ withPostgres("the cost of calls on PostgreSQL", () => {
       assert.deepInclude(dispatch, { fast: 1, slow: 0 })
       // Two more if it trims the log.
       assert.isAtMost(dispatch.statements, 9 + 2)
+
+      // A worker that prefetches also assumes that no urgent job waits.
+      const ranges = [{ start: "w", end: "w0", version: -1, entries: [] }]
+      const writes: ReadonlyArray<Write> = [{ _tag: "Add", key: "done", delta: 1 }, take(200, "#")]
+      const prefetch = yield* costOf(client.store.commit([client.request(base, writes, { ranges })]))
+      assert.deepInclude(prefetch, { fast: 1, slow: 0 })
 
       const pagesOfTakes = (count: number) =>
         Effect.map(costOfBatch(Array.from({ length: count }, () => [take(1)])), ({ pages }) => pages / count)

@@ -10,7 +10,7 @@ import { SqlClient } from "effect/sql/SqlClient"
 import { DJobs, DMap, Store } from "@weft/domain"
 import type { Backend } from "@weft/domain/Backend"
 import * as MemoryBackend from "@weft/domain/internal/MemoryBackend"
-import type { CommitRequest, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
+import type { CommitRequest, RangeCheck, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import { fromCounter, Value } from "@weft/domain/core/values/Value"
 import { chooseSeed, Prng } from "@weft/domain/testing/Prng"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -134,7 +134,24 @@ class Requests {
       { writes: [{ _tag: "Set", key: "k".repeat(101), value: value("") }] }
     ]
     const writes = Array.from({ length: prng.between(1, 2) }, () => this.writes()).flat()
-    return { reads, writes, atMillis: prng.below(1000), ...(prng.chance(0.05) && prng.pick(edgeCases)) }
+    const ranges = prng.chance(0.25) ? Array.from({ length: prng.between(1, 2) }, () => this.range(client, index)) : []
+    return { reads, ranges, writes, atMillis: prng.below(1000), ...(prng.chance(0.05) && prng.pick(edgeCases)) }
+  }
+
+  /** A range of one key or a few, with the entries that the cache has for it. */
+  private range(client: Client, index: number): RangeCheck {
+    const { prng } = this
+    const cache = client.store.readCache!
+    const start = this.key()
+    const cell = cache.cell(start)
+    const entries = cell === undefined || cell === "unknown" ? [] : [{ key: start, version: cell.version }]
+    return {
+      start,
+      end: start + prng.pick(["\0", "\0", "z"]),
+      version: prng.chance(0.2) ? -1 : cache.version() + prng.pick([0, 0, 0, -1, -3, -6, 1, 9]),
+      after: index > 0 && prng.chance(0.5) ? prng.below(index) : undefined,
+      entries: prng.chance(0.1) ? undefined : entries
+    }
   }
 
   private writes(): ReadonlyArray<Write> {
@@ -293,6 +310,8 @@ const takeOf = (from: string, to: string | undefined, suffix = "", limit = 1): W
   limit
 })
 
+const assumedEmpty: RangeCheck = { start: "a", end: "b", version: -1, entries: [] }
+
 /** Batches that look simple, each with the store's initial cells. Random batches hardly ever hit these cases. */
 const trickyBatches: Record<
   string,
@@ -311,6 +330,21 @@ const trickyBatches: Record<
     Object.fromEntries(Array.from({ length: 1026 }, (_, i) => [`q${i}`, ""])),
     { writes: [takeOf("q", undefined, "", 1000), takeOf("q", undefined, "", 26)] }
   ],
+  "a range in which an earlier request writes": [{}, set("a1", ""), { ranges: [assumedEmpty] }],
+  "a range that was read on top of only some of its writers": [
+    {},
+    set("a1", ""),
+    set("a2", ""),
+    { ranges: [{ ...assumedEmpty, after: 0 }] }
+  ],
+  "a range into which an earlier request takes": [
+    { q1: "a" },
+    { writes: [takeOf("q", "a")] },
+    { ranges: [assumedEmpty] }
+  ],
+  "a range without entries": [{}, { ranges: [{ ...assumedEmpty, entries: undefined }] }],
+  "a range with more entries than were read": [{ a1: "" }, { ranges: [assumedEmpty] }],
+  "a range that was read in the future": [{ a1: "" }, { ranges: [{ ...assumedEmpty, version: 2 ** 52 }] }],
   "two reads of an absent key": [{}, { reads: [{ key: "a", version: 1 }] }, { reads: [{ key: "a", version: 0 }] }]
 }
 
@@ -382,6 +416,38 @@ onPostgres("the fast path of PostgreSQL", ({ fresh, server, url }) => {
         assert.deepStrictEqual([yield* client.get("a"), yield* client.version], ["3", version + 3])
         assert.deepStrictEqual(spy.tries(), { succeeded: revision - 1, failed: 2 - revision })
       })
+  )
+
+  it.live("checks ranges by the log or by their entries, and leaves a changed one to the general path", () =>
+    Effect.gen(function* () {
+      const spy = fastPathSpy()
+      const client = yield* spy.open(url(), { schema: fresh().schema })
+      yield* client.store.commit(batchOf(client, [increment]))
+      const readNow = Effect.map(client.version, (version) => ({ ...assumedEmpty, version }))
+      const commitWith = (range: RangeCheck) =>
+        Effect.map(client.store.commit(batchOf(client, [{ ...increment, ranges: [range] }])), ([reply]) => reply!._tag)
+      const early = yield* readNow
+      spy.keepEnabled()
+      for (const range of [early, early, assumedEmpty]) assert.strictEqual(yield* commitWith(range), "Committed")
+      assert.deepStrictEqual(spy.tries(), { succeeded: 3, failed: 0 })
+      // The range has the same entries as before, so only the log shows the change.
+      yield* Effect.andThen(client.set("a1", ""), client.commit({ _tag: "Delete", key: "a1" }))
+      assert.strictEqual(yield* commitWith(early), "Conflict")
+    })
+  )
+
+  it.live("the SQL of revision 2 gives up on a range, which does not disable the fast path for other batches", () =>
+    Effect.gen(function* () {
+      const spy = fastPathSpy()
+      const { schema } = fresh()
+      const client = yield* spy.open(url(), { schema })
+      yield* ask(server(), changesSql(`"${schema}"`).replace(/first_range := .*/, ""))
+      yield* client.store.commit(batchOf(client, [set("a1", "")]))
+      const commit = (part: RequestFields) => client.store.commit(batchOf(client, [part]))
+      assert.strictEqual((yield* commit({ ...increment, ranges: [assumedEmpty] }))[0]!._tag, "Conflict")
+      yield* commit(increment)
+      assert.deepStrictEqual(spy.tries(), { succeeded: 1, failed: 1 })
+    })
   )
 
   it.live("evicts no outcome that its client has not received", () =>

@@ -161,7 +161,7 @@ export const field = <Name extends string>(array: string, start: string, names: 
  * Replaces a version that is not a whole number by -1, which matches no version. Otherwise the server could not parse
  * the argument, and the other requests of the batch would fail, too.
  */
-const safeVersion = (version: number): number => (Number.isSafeInteger(version) ? version : -1)
+export const safeVersion = (version: number): number => (Number.isSafeInteger(version) ? version : -1)
 
 type Operands =
   | readonly [key: number, value: number]
@@ -252,7 +252,7 @@ class BatchWriter {
 }
 
 /** For each entry: the length of its key (u32), the key, and the version (float64). */
-const encodeEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array => {
+export const encodeEntries = (entries: NonNullable<RangeCheck["entries"]>): Uint8Array => {
   const bytes = Buffer.allocUnsafe(entries.reduce((sum, { key }) => sum + 12 + key.length, 0))
   let at = 0
   for (const { key, version } of entries) {

@@ -57,7 +57,7 @@ export const install = Effect.fnUntraced(function* (server: Server, schema: stri
   }).pipe(Effect.mapError((failure) => toStoreError(label, failure)))
   const { format, revision } = installed
   if (format === schemaFormat) {
-    const flaw = "ALTER DATABASE can end all locks, and hot keys are slower"
+    const flaw = `${revision === 0 ? "ALTER DATABASE can end all locks, and " : ""}some commits are slower`
     if (revision < schemaRevision && (yield* LogsSettings))
       yield* Effect.logWarning(`The ${label} has the SQL of an earlier Weft. It works, but ${flaw}. ${migrationAdvice}`)
     return installed

@@ -7,12 +7,13 @@
  * `test/postgres/fastPath.laws.test.ts` compares the result with that of `core/commits/Apply.ts`.
  */
 import type { ReadCache } from "@weft/domain/unstable"
-import type { Add, CommitRequest, Count, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
+import type { Add, CommitRequest, Count, RangeCheck, ReadCheck, Write } from "@weft/domain/core/commits/Commit"
 import * as Limits from "@weft/domain/core/commits/Limits"
-import { totalOf } from "@weft/domain/core/commits/Writes"
+import { mayWriteIn, totalOf } from "@weft/domain/core/commits/Writes"
 import type { Key } from "@weft/domain/core/keys/Key"
 import type { Value } from "@weft/domain/core/values/Value"
 import { arrayText, bytesOf } from "../columns.ts"
+import { encodeEntries, safeVersion } from "../commitCodec.ts"
 import type { Front } from "../Fronts.ts"
 import type { LargeValues } from "../largeValues.ts"
 import { noTakes, takeParameters, Takes } from "./Takes.ts"
@@ -24,6 +25,16 @@ import { noTakes, takeParameters, Takes } from "./Takes.ts"
  */
 export const additionFields = ["change", "previous", "delta", "isAdd"] as const
 
+/**
+ * What the arguments `named_keys` and `assumed_versions` have for each range that was read. `entries` is null if the
+ * range was sent without them, and `marker` is `assumptions.range`.
+ */
+export const checkedKeyFields = ["start", "end", "entries"] as const
+export const checkedNumberFields = ["marker", "version", "entryCount"] as const
+
+/** A simple batch reads at most this many ranges, because each is compared with the writes before it. */
+const maxRanges = 256
+
 /** The names and types of the arguments that describe the changes. */
 export const changeParameters = Object.entries({
   client_name: "bytea",
@@ -32,7 +43,8 @@ export const changeParameters = Object.entries({
   resolved_below: "bigint",
   min_base: "bigint",
   max_base: "bigint",
-  // The key of each change, and then the keys that are only read. A key is named only at its first change.
+  // The key of each change, then the keys that are only read, and then the ranges. A key is named only at its first
+  // change.
   named_keys: "bytea[]",
   assumed_versions: "bigint[]",
   change_requests: "int[]",
@@ -44,8 +56,9 @@ export const changeParameters = Object.entries({
 /**
  * Values of `assumed_versions` besides a real version: the key must be absent, must be present, or is not checked.
  * `setBefore` is not checked either. Before revision 2 the procedure can't set a key twice, and this makes it give up.
+ * `range` does the same before revision 3, which can't check ranges.
  */
-export const assumptions = { absent: 0, present: -1, nothing: -2, setBefore: -3 } as const
+export const assumptions = { absent: 0, present: -1, nothing: -2, setBefore: -3, range: -4 } as const
 
 /** What a process has cached of its store. The server validates each assumption that is based on it. */
 export interface Knowledge {
@@ -57,12 +70,13 @@ export interface Knowledge {
  * Returns the arguments that `changeParameters` names, or `undefined` unless the batch is *simple*:
  * - Its requests have consecutive ids of one client. Each sets, deletes or adds at least one key, and the read cache
  *   shows no conflict for any.
- * - They read no range. They only set, delete, add, count and take.
+ * - They only set, delete, add, count and take.
+ * - None has read a range in which an earlier request may write, unless it has read on top of that request.
  * - None reads or writes a key that was written before in the batch, except to add to it again, or to read or set what
  *   an earlier request has set.
  * - None uses a key that may be the source or the target of a take.
  *
- * Cost: O(batch).
+ * Cost: O(batch) for the batch, and again for each range.
  */
 export const changesOf = (
   batch: ReadonlyArray<CommitRequest>,
@@ -71,6 +85,7 @@ export const changesOf = (
   large: LargeValues
 ): ReadonlyArray<unknown> | undefined => {
   if (!hasConsecutiveIds(batch, limits)) return undefined
+  if (!areRangesSimple(batch)) return undefined
   const list = new ChangeList(knowledge)
   const isSimple = batch.every((request, i) => Limits.check(limits, request, i) === undefined && list.request(request))
   if (!isSimple || list.conflictsWithTakes()) return undefined
@@ -105,6 +120,15 @@ const watermarkOf = (batch: ReadonlyArray<CommitRequest>, limits: Limits.Limits)
     batch[0]!.id!.sequence + batch.length - limits.outcomesPerClient
   )
 
+/** Whether the ranges of a batch need only be checked against the store as it was before the batch. */
+const areRangesSimple = (batch: ReadonlyArray<CommitRequest>): boolean =>
+  batch.reduce((sum, { ranges }) => sum + ranges.length, 0) <= maxRanges &&
+  batch.every(({ ranges }, i) =>
+    ranges.every(
+      ({ after = -1, end, start }) => !batch.slice(after + 1, i).some((each) => mayWriteIn(each, start, end))
+    )
+  )
+
 const isVersion = (version: number): boolean => Number.isSafeInteger(version) && version >= 0
 
 /** Collects the changes of a batch. Each method that adds to it returns whether the batch is still simple. */
@@ -121,6 +145,7 @@ class ChangeList {
   /** The last change of each counter. */
   private readonly counters = new Map<Key, number>()
   private readonly additions: Array<number> = []
+  private readonly ranges: Array<RangeCheck> = []
   private takes: Takes | undefined = undefined
   /** What the server has to check: a version, or one of `assumptions`. */
   private readonly assumed = new Map<Key, number>()
@@ -130,7 +155,8 @@ class ChangeList {
   }
 
   request({ base, ranges, reads, seal, writes }: CommitRequest): boolean {
-    if (seal === true || ranges.length > 0 || !isVersion(base)) return false
+    if (seal === true || !isVersion(base)) return false
+    this.ranges.push(...ranges)
     this.requestNumber++
     const isSimple = reads.every((read) => this.read(read)) && writes.every((_, i) => this.write(writes, i))
     // The request must also have made at least one change, so that it gets a version of its own.
@@ -153,9 +179,15 @@ class ChangeList {
     const named = this.namedKeys()
     const assumptionOf = (key: Key | undefined, i: number) =>
       key !== undefined ? assumed.get(key) : this.values[i] && assumptions.setBefore
+    const keys = named.map((key) => (key === undefined ? null : bytesOf(key)))
+    const versions = named.map((key, i) => assumptionOf(key, i) ?? assumptions.nothing)
+    for (const { end, entries, start, version } of this.ranges) {
+      keys.push(bytesOf(start), bytesOf(end), entries === undefined ? null : encodeEntries(entries))
+      versions.push(assumptions.range, safeVersion(version), entries?.length ?? 0)
+    }
     return [
-      named.map((key) => (key === undefined ? null : bytesOf(key))),
-      arrayText(named.map((key, i) => assumptionOf(key, i) ?? assumptions.nothing)),
+      keys,
+      arrayText(versions),
       arrayText(this.requests),
       this.values.map((value) => (value === undefined ? null : large.store(value))),
       arrayText(this.additions),

@@ -34,7 +34,7 @@ export class CircuitBreaker {
 }
 
 /**
- * Makes the `CircuitBreaker` of a store that is opened. Tests replace it, to count the tries and to keep the path
+ * Makes each `CircuitBreaker` of a store that is opened. Tests replace it, to count the tries and to keep the path
  * enabled.
  */
 export const MakeCircuitBreaker = Context.Reference<() => CircuitBreaker>(

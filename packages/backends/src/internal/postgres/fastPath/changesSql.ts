@@ -12,15 +12,18 @@ import { resolveTakenValues, sizeOf } from "../largeValues.ts"
 import { findCell, replaceCell } from "../sql/cellsSql.ts"
 import { appendToLog, logVariables } from "../sql/logSql.ts"
 import { epochShift, isIntact } from "../sql/openSql.ts"
+import { encodedEntries, hasLoggedChange, isForgotten } from "../sql/rangesSql.ts"
 import { firstPossibleKey, isUnchangedSince } from "../sql/readSql.ts"
 import { beginBatch, endBatch, syncVariables } from "../sql/syncSql.ts"
 import { othersTurns } from "../sql/turnsSql.ts"
 import { counterValue, isNotCounter, readCounter, reportSum } from "../sql/writesSql.ts"
-import { additionFields, assumptions, changeParameters } from "./Changes.ts"
+import { additionFields, assumptions, changeParameters, checkedKeyFields, checkedNumberFields } from "./Changes.ts"
 import { rangeKeyFields, rangeNumberFields, takeFields } from "./Takes.ts"
 
 const setting = field("settings", "1", settingFields)
 const addition = field("additions", "addition_at", additionFields)
+const checkedKey = field("named_keys", "range_at", checkedKeyFields)
+const checkedNumber = field("assumed_versions", "range_at", checkedNumberFields)
 const rangeKey = field("range_keys", `r * ${rangeKeyFields.length} + 1`, rangeKeyFields)
 const onlyRange = field("range_keys", "1", rangeKeyFields)
 const rangeNumber = field("range_numbers", `r * ${rangeNumberFields.length} + 1`, rangeNumberFields)
@@ -36,6 +39,30 @@ const checkBases = `
   if not ${isIntact}
     or max_base > head.version or min_base >> ${epochShift} <> head.version >> ${epochShift} then
     return;
+  end if;`
+
+/** Gives up if a range that was read has changed. Then removes the ranges from the two arguments that they share. */
+const checkRanges = (schema: string): string => `
+  first_range := array_position(assumed_versions, ${assumptions.range});
+  if first_range is not null then
+    for range_at in first_range .. cardinality(named_keys) by ${checkedKeyFields.length} loop
+      start_key := ${checkedKey.start};
+      end_key := ${checkedKey.end};
+      expected := ${checkedNumber.version};
+      continue when expected = head.version;
+      if ${isForgotten("expected")} or expected > head.version then
+        is_simple := ${checkedKey.entries} = ${encodedEntries(`
+            select key, version from ${schema}.cells where store = head.id and key >= start_key and key < end_key
+            order by key limit ${checkedNumber.entryCount} + 1`)};
+      else
+        is_simple := not ${hasLoggedChange(schema, "expected")};
+      end if;
+      if is_simple is not true then
+        return;
+      end if;
+    end loop;
+    named_keys := named_keys[: first_range - 1];
+    assumed_versions := assumed_versions[: first_range - 1];
   end if;`
 
 /** Checks what the process has assumed, and loads the cell before each change. */
@@ -227,6 +254,11 @@ create or replace procedure ${schema}.commit_changes(
 ) language plpgsql as $$
 declare${syncVariables(schema)}
   is_simple boolean;
+  -- The index in named_keys at which the ranges begin, and the range that is being checked.
+  first_range int;
+  start_key bytea;
+  end_key bytea;
+  expected bigint;
   -- The row of the client, and those of its earlier outcomes that the client may still ask for.
   client record;
   kept_sequences bigint[];
@@ -244,7 +276,7 @@ declare${syncVariables(schema)}
   counter bigint;
   change int;
   previous int;
-begin${beginBatch(schema)}${checkBases}${loadCells(schema)}${checkTurns(schema)}${addToCounters}
+begin${beginBatch(schema)}${checkBases}${checkRanges(schema)}${loadCells(schema)}${checkTurns(schema)}${addToCounters}
   if takes is not null then${takeCells(schema)}
   end if;${sortChanges}${saveClient(schema)}
   ${saveChanges(schema)}${appendToLog(schema, remainingValues)}${resolveTakenValues(schema)}${endBatch(schema)}

@@ -29,6 +29,7 @@ import { resolveTakenValues } from "../largeValues.ts"
 import { appendToLog, logVariables } from "./logSql.ts"
 import { epochShift, isIntact } from "./openSql.ts"
 import { loadCells, saveCells, saveCellsFrom, cellArrayVariables } from "./cellArraysSql.ts"
+import { encodedEntries, hasLoggedChange, isForgotten } from "./rangesSql.ts"
 import { beginBatch, endBatch, syncVariables } from "./syncSql.ts"
 import { othersTurns } from "./turnsSql.ts"
 import { applyWrites, undoWrites, writeVariables } from "./writesSql.ts"
@@ -192,20 +193,17 @@ const checkReads = `
 /**
  * Returns SQL for whether a range now has other entries than the request has read. The writes of the batch so far must
  * be saved in the table. If the range was read on top of an earlier request of this batch, the entries are compared
- * with the store as it was before the batch. They are encoded as in `encodeEntries` of `commitCodec.ts`.
+ * with the store as it was before the batch.
  */
-const hasOtherEntries = (schema: string): string => `${range.entries} = 0 or blobs[${range.entries}] <> (
-          select coalesce(string_agg(int4send(length(e.key)) || e.key || float8send(e.version), '' order by e.key), '')
-          from (
+const hasOtherEntries = (schema: string): string =>
+  `${range.entries} = 0 or blobs[${range.entries}] <> ${encodedEntries(`
             (select key, version from ${schema}.cells
               where store = head.id and key >= start_key and key < end_key and (${range.after} = 0 or version <= head.version)
               order by key limit ${range.entryCount} + 1)
             union all
             select change_keys[c], old_versions[c] from generate_series(1, change_count) c
             where ${range.after} > 0 and old_versions[c] between 1 and head.version
-              and change_keys[c] >= start_key and change_keys[c] < end_key
-          ) e
-        )`
+              and change_keys[c] >= start_key and change_keys[c] < end_key`)}`
 
 /**
  * Sets `outside_count` to the number of the batch's first changes that are outside the range. Many requests may check
@@ -229,18 +227,13 @@ const checkRanges = (schema: string): string => `
       -- Afterwards, only changes of this batch remain to be checked: those whose version is above the variable
       -- expected.
       expected := ${range.version};
-      if expected < greatest(head.log_start, head.version - ${setting.recentCommits})
+      if ${isForgotten("expected")}
         or expected > (case when ${range.after} = 0 then current_version else head.version end)
       then${saveCellsFrom(schema, "start_key")}
         is_changed := ${hasOtherEntries(schema)};
         expected := current_version;
       elsif expected < head.version then
-        is_changed := exists (
-          select from (
-            select unnest(l.keys) as key, unnest(l.versions) as version from ${schema}.log l
-            where l.store = head.id and l.version > expected
-          ) c where c.version > expected and c.key >= start_key and c.key < end_key
-        );
+        is_changed := ${hasLoggedChange(schema, "expected")};
       else
         is_changed := false;
       end if;
