@@ -6,12 +6,14 @@
 import * as PgConnection from "@effect/sql-pg/PgConnection"
 import { assert, it } from "@effect/vitest"
 import { Effect, Exit, Fiber, Option, Queue, Redacted, Scope, Stream } from "effect"
+import type { Write } from "@weft/domain/core/commits/Commit"
 import { prefixEnd } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
 import { until } from "@weft/domain/test/until"
 import { registerListenerSql } from "../../src/internal/postgres/sql/listenersSql.ts"
 import { channelTagOf, listenNameOf, tagOf } from "../../src/internal/postgres/tags.ts"
 import * as PostgresBackend from "../../src/PostgresBackend.ts"
+import { textOf, value } from "../file/support.ts"
 import { Client } from "../redis/support.ts"
 import { onPostgres } from "../services/onPostgres.ts"
 import { Wiretap } from "./wiretap.ts"
@@ -32,6 +34,9 @@ const follow = Effect.fnUntraced(function* (client: Client, starts: ReadonlyArra
 const maps = (length: number) => Array.from({ length }, (_, i) => encode([`map ${i}`]))
 
 onPostgres("notifications", ({ fresh, url }) => {
+  /** That database does not exist. So only responses tell the process of commits, and no notification overtakes one. */
+  const withoutWakeUps = () => ({ listenUrl: `${url()}_absent`, pollInterval: 3_600_000 })
+
   it.live("a stream is notified of commits on its channels without a poll, also on channels followed later", () =>
     Effect.gen(function* () {
       const options = { ...fresh(), namespace }
@@ -146,9 +151,9 @@ onPostgres("notifications", ({ fresh, url }) => {
   it.live("a process that waits does not read the log after each of its commits on other channels", () =>
     Effect.gen(function* () {
       const tap = new Wiretap(url())
-      const client = new Client(
-        yield* PostgresBackend.make({ ...tap.options, schema: fresh().schema, pollInterval: 3_600_000 })
-      )
+      const { schema } = fresh()
+      const client = new Client(yield* PostgresBackend.make({ ...tap.options, schema, pollInterval: 3_600_000 }))
+      const other = new Client(yield* PostgresBackend.make({ url: url(), schema }))
       const ranges = [{ start: users, end: prefixEnd(users) }]
       const commits = yield* client.store.changes({ from: yield* client.version, ranges, values: false }).pipe(
         Stream.filter((change) => change._tag !== "Progress"),
@@ -156,12 +161,58 @@ onPostgres("notifications", ({ fresh, url }) => {
       )
       const reads = Effect.gen(function* () {
         tap.calls.length = 0
-        for (let i = 0; i < 20; i++) yield* client.set(mails, `${i}`)
+        for (let i = 0; i < 20; i++) yield* Effect.andThen(other.set(mails, ""), client.set(mails, `${i}`))
         yield* Effect.andThen(client.set(users, ""), Queue.take(commits))
         return tap.calls.filter((call) => call === "read_log").length
       })
       // At first the process does not listen yet.
       yield* until(reads, (count) => count <= 3)
+    })
+  )
+
+  it.live("a stream of keys gets the commits of its own process from their responses, as the log has them", () =>
+    Effect.gen(function* () {
+      const tap = new Wiretap(url())
+      const { schema } = fresh()
+      const client = new Client(yield* PostgresBackend.make({ ...tap.options, schema, ...withoutWakeUps() }))
+      const commits = yield* follow(client, [users])
+      yield* Effect.andThen(client.set(users, "first"), Queue.take(commits))
+      const from = yield* client.version
+      const set = (key: string): Write => ({ _tag: "Set", key, value: value("") })
+      const batch = [[set(`${users}b`), set(`${users}a`)], [{ _tag: "Delete", key: "absent" }], [set(users)]] as const
+      tap.calls.length = 0
+      yield* client.set(mails, "")
+      yield* client.store.commit(batch.map((writes, atMillis) => client.request(from, writes, { atMillis })))
+      const streamed = yield* Effect.replicateEffect(Queue.take(commits), 2)
+      assert.notInclude(tap.calls, "read_log")
+      const other = yield* PostgresBackend.make({ url: url(), schema })
+      const logged = other.changes({ from, ranges: [{ start: users, end: prefixEnd(users) }], values: false })
+      assert.deepStrictEqual(streamed, yield* Stream.runCollect(Stream.take(logged, 2)))
+    })
+  )
+
+  it.live("an own commit makes a stream read the log if it follows a commit of another process, or wants cells", () =>
+    Effect.gen(function* () {
+      const options = { ...fresh(), ...withoutWakeUps() }
+      const [client, other] = (yield* Effect.replicateEffect(PostgresBackend.make(options), 2)).map(
+        (store) => new Client(store)
+      )
+      const keys = yield* follow(client!, [users])
+      yield* Effect.andThen(client!.set(users, "first"), Queue.take(keys))
+      const from = yield* client!.version
+      yield* other!.set(users, "theirs")
+      yield* client!.store.commit([client!.request(from, [{ _tag: "Set", key: users, value: value("ours") }])])
+      assert.include(yield* Queue.take(keys), { version: from + 1 })
+      assert.include(yield* Queue.take(keys), { version: from + 2 })
+
+      const cells = yield* client!.store.changes({ from: from + 1, values: true }).pipe(
+        Stream.flatMap((change) => Stream.fromIterable(change._tag === "Commit" ? change.changes : [])),
+        Stream.map(({ after }) => textOf(after?.value)),
+        Stream.toQueue({ capacity: "unbounded" })
+      )
+      assert.strictEqual(yield* Queue.take(cells), "ours")
+      yield* client!.set(users, "last")
+      assert.strictEqual(yield* Queue.take(cells), "last")
     })
   )
 
