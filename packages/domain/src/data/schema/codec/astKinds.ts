@@ -2,8 +2,10 @@
 import type { AST } from "effect/SchemaAST"
 import { typeIdOf } from "../keys/keyParts.ts"
 
-export const isJson = (ast: AST): boolean =>
-  ["Unknown", "Any", "ObjectKeyword"].includes(ast._tag) || /^effect\/schema\/(Mutable)?Json$/.test(typeIdOf(ast))
+const jsonTags = ["Unknown", "Any", "ObjectKeyword"]
+const jsonTypes = ["effect/schema/Json", "effect/schema/MutableJson"]
+
+export const isJson = (ast: AST): boolean => jsonTags.includes(ast._tag) || jsonTypes.includes(typeIdOf(ast))
 
 /** `Schema.Defect` keeps the name and message of an error, and is meant to lose the rest. */
 export const isDefect = (ast: AST): boolean =>

@@ -211,6 +211,10 @@ const typesOf = memoize(
   (ast: SchemaAST.Objects) => new Map(ast.propertySignatures.map(({ name, type }) => [name, type]))
 )
 
+const lossyNamesOf = memoize((ast: SchemaAST.Objects) =>
+  ast.propertySignatures.flatMap(({ name, type }) => (mayLose(type) ? [name] : []))
+)
+
 const structDiff = (
   ast: SchemaAST.Objects,
   written: Fields,
@@ -218,7 +222,8 @@ const structDiff = (
   isStrict: boolean
 ): RoundTripDiff | undefined => {
   const types = typesOf(ast)
-  const names = ast.indexSignatures.length === 0 ? types.keys() : new Set([...types.keys(), ...Object.keys(written)])
+  const declared = isStrict ? types.keys() : lossyNamesOf(ast)
+  const names = ast.indexSignatures.length === 0 ? declared : new Set([...types.keys(), ...Object.keys(written)])
   return firstDiff(names, (name) => {
     // An instance of a class may have a getter for a declared field. So such a field is read even if it is not an own
     // property.

@@ -58,7 +58,11 @@ export class Reader {
   }
 
   integer(): number {
-    return toSigned(this.varint())
+    const first = this.byte()
+    if (first < 0x80) return toSigned(first)
+    // The whole varint may be too large to be exact, so its first byte is taken apart.
+    const magnitude = this.varint() * 0x40 + ((first & 0x7f) >> 1)
+    return magnitude > Number.MAX_SAFE_INTEGER ? decline() : first % 2 === 0 ? magnitude : -magnitude
   }
 
   /**

@@ -54,12 +54,13 @@ export class Writer {
     this.byte(n)
   }
 
-  /**
-   * Writes a signed varint, which is twice the magnitude plus the sign. Declines an integer too large for that to be
-   * exact.
-   */
+  /** Writes a signed varint, which is twice the magnitude plus the sign. Declines an integer that is not safe. */
   integer(n: number): void {
-    this.varint(Math.abs(n) < 2 ** 52 ? toUnsigned(n) : decline())
+    const magnitude = Math.abs(n)
+    if (magnitude < 2 ** 52) return this.varint(toUnsigned(n))
+    // Twice the magnitude would not be exact, so its lowest bits are written apart.
+    this.byte(toUnsigned(Number.isSafeInteger(n) ? n % 0x40 : decline()) | 0x80)
+    this.varint(Math.floor(magnitude / 0x40))
   }
 
   /** Writes a number in its shortest form. Returns the `PayloadKind` of that form. */

@@ -7,6 +7,9 @@ import { typeIdOf } from "../keys/keyParts.ts"
 import { resultOf } from "./decline.ts"
 import { makeCodec, type NodeCodec, parseOptions } from "./NodeCodec.ts"
 
+/** `JSON.parse` returns JSON, unless a number such as `1e999` overflows. That takes a large exponent, or many digits. */
+const mayOverflow = /[eE]\+?\d{3}|\d{200}/
+
 /** Returns `undefined` for any other Schema, and for one with checks or a transformation. */
 export const jsonFieldCodec = (type: SchemaAST.AST): NodeCodec | undefined => {
   if (type._tag !== "Declaration" || typeIdOf(type) !== "effect/schema/Json") return undefined
@@ -20,7 +23,6 @@ export const jsonFieldCodec = (type: SchemaAST.AST): NodeCodec | undefined => {
     copy: (input) => JSON.stringify(valid(input)),
     write: (writer, text) => writer.string(text),
     read: (reader, end) => reader.string(end),
-    // A text such as `1e999` parses to a number that is not JSON.
-    handOut: (text: string) => valid(JSON.parse(text))
+    handOut: (text: string) => (mayOverflow.test(text) ? valid(JSON.parse(text)) : JSON.parse(text))
   })
 }
