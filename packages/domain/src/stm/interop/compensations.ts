@@ -112,7 +112,8 @@ export class Recognizer {
   /** `ofOtherCopy`: the frame looks like a compensation, even if minified, but its copy of Effect was not sampled. */
   kindOf({ payload }: Frame): "compensation" | "ofOtherCopy" | undefined {
     const text = String(payload)
-    return this.frameTexts.includes(text) ? "compensation" : framePattern.test(text) ? "ofOtherCopy" : undefined
+    if (this.frameTexts.includes(text)) return "compensation"
+    return text.endsWith(".cause))") && framePattern.test(text) ? "ofOtherCopy" : undefined
   }
 
   /**

@@ -58,6 +58,7 @@ import { adviceIn } from "../../stm/context/advice.ts"
 import { attemptOf, isInTransaction } from "../../stm/run/runTransaction.ts"
 import * as Tx from "../../stm/Tx.ts"
 import { Checked, checkExecutions, type CheckReport } from "./check/check.ts"
+import { roomyContext } from "./functionContext.ts"
 import { handleJob, type Registered } from "./handleJob.ts"
 import { engines } from "./manage.ts"
 import { deferredResult, scheduleClock, signalItself } from "./operations/arrivals.ts"
@@ -425,7 +426,12 @@ const make = Effect.fnUntraced(function* (options: Options, handles: Handles) {
   const engine: Engine = {
     ...effectEngine,
     register: (workflow, body) =>
-      ifOwnEngineOrDie(shared, Effect.updateContext(effectEngine.register(workflow, body), labellingItems)),
+      ifOwnEngineOrDie(
+        shared,
+        Effect.updateContext(effectEngine.register(workflow, body), (context) =>
+          roomyContext(labellingItems(context).mapUnsafe)
+        )
+      ),
     execute: (workflow, options) => ifOwnEngineOrDie(shared, execute(workflow, options)),
     poll: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.poll(workflow, id)),
     interrupt: (workflow, id) => ifOwnEngineOrDie(shared, effectEngine.interrupt(workflow, id)),

@@ -113,8 +113,12 @@ const randomOf = (run: WorkflowRun, real: Random): Random => {
   return hasSeed(run) ? Object.assign({ nextDoubleUnsafe, nextIntUnsafe }, { [realService]: real }) : real
 }
 
-/** Effect copies a context that gets more than 8 further services, unless told otherwise. Each step adds more. */
-const maxAddedServices = 16
+/**
+ * Makes a context to which 24 services can be added without a copy. Effect's default is 8, and each step and each commit
+ * of a run adds more.
+ */
+export const roomyContext = <R>(services: ReadonlyMap<string, unknown>): Context.Context<R> =>
+  Context.makeUnsafe(services, { maxDepth: 24 })
 
 /** Returns the context of the function and its finalizers in one run. `outer` is the context of the worker. */
 export const contextOf = (
@@ -143,5 +147,5 @@ export const contextOf = (
   )
   set(WebCrypto, hasSalt ? withSalt(crypto, run.ref[1], (key) => saltOf(run, key)) : crypto)
   set(TakeOverItem, (item) => takeOverItem(run, item))
-  return Context.makeUnsafe<WorkflowEngine | WorkflowInstance>(services, { maxDepth: maxAddedServices })
+  return roomyContext<WorkflowEngine | WorkflowInstance>(services)
 }

@@ -198,12 +198,16 @@ const workflowForSteps = (workflow: Workflow.Any): Workflow.Any => {
   return Object.create(workflow, { annotations: { value: annotations } })
 }
 
+const defaultThreshold = InMemoryThreshold.defaultValue()
+
 /**
  * Returns the longest sleep inside a step that does not suspend the execution. A suspension would start the step again,
  * and repeat its calls. So a step gets at least Effect's default threshold, even if the code around it has a lower one.
  */
-const thresholdInside = (outside: Context.Context<any>): Duration.Duration =>
-  Duration.max(Context.get(outside, InMemoryThreshold), InMemoryThreshold.defaultValue())
+const thresholdInside = (outside: Context.Context<any>): Duration.Duration => {
+  const threshold = Context.get(outside, InMemoryThreshold)
+  return threshold === Duration.zero ? defaultThreshold : Duration.max(threshold, defaultThreshold)
+}
 
 const transactorOf = ({ annotations }: AnyActivity): Transactor | false =>
   Context.get(annotations, Transact) ?? (Context.get(annotations, ClusterSchema.WithTransaction) && Tx.transact)

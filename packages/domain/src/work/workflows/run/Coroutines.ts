@@ -62,8 +62,8 @@ export class Coroutines implements Supervisor.Supervisor {
   fork<R>(self: Effect.Effect<unknown, unknown, R>, context: Context.Context<R>, step?: OuterStep): Coroutine {
     const outer = Context.get(context, Supervisor.Supervisor)
     const root: { readonly step: OuterStep | undefined; coroutine?: Coroutine } = (this.nextRoot = { step })
-    const supervisor = outer === undefined ? this : Supervisor.combine(outer, this)
-    Effect.runForkWith(Context.add(context, Supervisor.Supervisor, supervisor))(self)
+    const supervisor = outer === undefined || outer === this ? this : Supervisor.combine(outer, this)
+    Effect.runForkWith(supervisor === outer ? context : Context.add(context, Supervisor.Supervisor, supervisor))(self)
     return root.coroutine!
   }
 

@@ -20,6 +20,7 @@ import { constVoid } from "effect/Function"
 import { isOutage, isTooLarge } from "../../../backend/errors.ts"
 import { StoreError } from "../../../backend/StoreError.ts"
 import type { LeaseLost } from "../../jobs/DJobs.ts"
+import * as Operation from "../../../stm/operations/Operation.ts"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"
 import { StepLimit } from "../../../stm/store/StepLimit.ts"
 import { Store } from "../../../stm/store/Store.ts"
@@ -50,6 +51,10 @@ interface Postponed {
 
 /** The maximum number of journal changes, starts and stops of children in one commit. */
 const maxChanges = 200
+
+/** Like `Tx.onCommit`, which copies its caller's context three times. */
+const afterCommit = (f: () => void): Command =>
+  Operation.make(Store, "workflow.afterCommit", (tx) => tx.onCommit({ effect: Effect.sync(f) }))
 
 export class RunStorage {
   private readonly run: Run
@@ -109,7 +114,9 @@ export class RunStorage {
    * Waits until the inbox has a new entry, and notifies the run. An error is ignored here: the run then reads the inbox
    * itself, and gets the error there.
    */
-  readonly watchInbox = Effect.gen({ self: this }, function* () {
+  readonly watchInbox = Effect.gen(() => this.watchInboxSteps());
+
+  private *watchInboxSteps() {
     const { journal, ref, shared } = this.run
     const hasNews = Effect.flatMap(shared.executions.inbox.keys({ prefix: ref }), (keys) =>
       Tx.check(keys.some(([, , kind, name]) => !journal.isTakenFromInbox(kind, name)))
@@ -117,7 +124,7 @@ export class RunStorage {
     yield* Effect.ignore(retryEachTransaction(Store, Tx.transact(hasNews)))
     this.inbox = "hasNews"
     this.run.changed()
-  })
+  }
 
   /** Waits until the inbox has an interrupt. Ignores errors, as `watchInbox` does. */
   get untilInterrupted(): Effect.Effect<void, never, Store> {
@@ -147,8 +154,8 @@ export class RunStorage {
   /** Adds an entry to the journal, in the current transaction. */
   record<K extends Kind>(kind: K, name: string, entry: Entry<K>): Command {
     const { journal, ref, shared } = this.run
-    const learn = Effect.sync(() => journal.learn(kind, name, entry))
-    return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), Tx.onCommit(learn))
+    const learn = afterCommit(() => journal.learn(kind, name, entry))
+    return Effect.andThen(shared.executions.journal.set([...ref, kind, name], entry), learn)
   }
 
   /**
@@ -162,7 +169,7 @@ export class RunStorage {
     const { job, journal } = this.run
     if (job.attempts === 1 || this.hasCheckpointed) return
     yield* job.saveCheckpoint(journal.size)
-    yield* Tx.onCommit(Effect.sync(() => void (this.hasCheckpointed = true)))
+    yield* afterCommit(() => (this.hasCheckpointed = true))
   }
 
   /** Returns the command that shows a sleep in the job's progress, unless it is shown already. */
@@ -209,11 +216,11 @@ export class RunStorage {
   write(changes: ReadonlyArray<Change>): Command {
     const { journal, ref, shared } = this.run
     if (changes.length === 0) return Effect.void
-    const saved = Effect.sync(() => {
+    const saved = afterCommit(() => {
       journal.saved(changes)
       if (this.postponed && changes.includes(this.postponed.change)) this.endPostponement(Effect.void)
     })
-    return Effect.andThen(shared.executions.write(ref, changes), Tx.onCommit(saved))
+    return Effect.andThen(shared.executions.write(ref, changes), saved)
   }
 
   /**
