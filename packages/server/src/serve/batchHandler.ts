@@ -5,6 +5,7 @@
 import * as Effect from "effect/Effect"
 import type { Authorize } from "../auth/permitted.ts"
 import {
+  absent,
   anyWrite,
   batchFields,
   type BatchPayload,
@@ -21,7 +22,7 @@ import { protocolError } from "../protocol/protocolError.ts"
 import { callsOfCollection, callsOfFunction } from "./calls/batches/GroupCalls.ts"
 import { apartRunner } from "./calls/batches/runApart.ts"
 import { groupRunner } from "./calls/batches/runGroup.ts"
-import { pointReadRunner } from "./calls/batches/runPointReads.ts"
+import { pointReadRunner, sharedRunner } from "./calls/batches/runTogether.ts"
 import { withBatchSpan } from "./calls/batches/spans.ts"
 import type { Call as Request, Guards } from "./calls/middleware.ts"
 import { type AnyEffect, outOfOrder } from "./calls/PipelinedCall.ts"
@@ -68,14 +69,29 @@ const groupsOf = (
   }
 }
 
+/** Lets `rest` run the calls for which `first` has no result. */
+const thenRest =
+  (first: Run, rest: Run): Run =>
+  (payload, request, authorize) =>
+    Effect.flatMap(first(payload, request, authorize), (results: ReadonlyArray<string>) => {
+      const calls = payload.calls.map((text, i) => (results[i] === absent ? text : absent))
+      if (sizeOf({ calls }) === 0) return Effect.succeed(results)
+      return Effect.map(rest({ ...payload, calls }, request, authorize), (others: ReadonlyArray<string>) =>
+        results.map((text, i) => (text === absent ? others[i] : text))
+      )
+    })
+
 const readsOf = ({ isTraced, server }: Setting, label: string, member: Member, given: Call<any, any, any>): Run => {
   const operation = refusingDisputedNulls(member, given)
-  const runAll = apartRunner(label, member, operation, isTraced, server.scope)
+  const runEach = apartRunner(label, member, operation, isTraced, server.scope)
   const runOne = runnerOf(server, label, member, operation)
-  const apart: Run = (payload, request, authorize) => runAll(payload, request, (own) => runOne(own, request, authorize))
+  const apart: Run = (payload, request, authorize) => runEach(payload, request, (own) => runOne(own, request, authorize))
   // Each traced call needs spans of its own.
-  if (operation.isPointRead !== true || isTraced) return apart
-  const together = runnerOf(server, label, member, { ...operation, run: pointReadRunner(member, operation) })
+  const { isPointRead = false, runAll } = operation
+  if ((!isPointRead && runAll === undefined) || isTraced) return apart
+  const run = (isPointRead ? pointReadRunner : sharedRunner)(member, operation)
+  const shared = runnerOf(server, label, member, { ...operation, run })
+  const together = isPointRead ? shared : thenRest(shared, apart)
   return (payload, request, authorize) => (payload.spans === undefined ? together : apart)(payload, request, authorize)
 }
 

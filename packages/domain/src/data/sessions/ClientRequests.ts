@@ -80,8 +80,8 @@ export const find = (tx: TxView, session: SessionRef, id: RequestId, range = ran
  * Ends a request, and returns its stamp so that the caller can delete its cells. The call that ends a request may
  * arrive before the request itself. The request is then recorded now, so that it does nothing when it arrives.
  */
-export const end = (tx: TxView, session: SessionRef, id: RequestId): Key | undefined => {
-  const { earlier, record } = find(tx, session, id)
+export const end = (tx: TxView, session: SessionRef, id: RequestId, range?: Range): Key | undefined => {
+  const { earlier, record } = find(tx, session, id, range)
   if (earlier === undefined && tx.get(session.existsKey) !== undefined) record(tx.nextIndex())
   return typeof earlier === "object" ? earlier.stamp : undefined
 }

@@ -11,7 +11,7 @@ import * as FarStore from "../../support/FarStore.ts"
 
 const lock = Lock.make("files").write("/reports/2026")
 const idOf = (sequence: number) => ({ series: "a", sequence })
-const release = (sequence: number) => ClientLocks.release(Store, "lock", idOf(sequence))
+const release = (sequence: number) => ClientLocks.release(Store, [{ kind: "lock", id: idOf(sequence) }])
 const request = <A>(sequence: number, work: Effect.Effect<A>) =>
   ClientLocks.request(Store, "files", { id: idOf(sequence), holding: [], isOnlyGrant: true }, lock.withLock(work))
 

@@ -14,6 +14,7 @@ import type { LockError, LockStatus } from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { CallId } from "../../protocol/calls/callId.ts"
 import type { Identified } from "../../protocol/store/storeIdentity.ts"
+import type { Results } from "../Kind.ts"
 import type { Grant, LockRequest } from "./fields.ts"
 import type { Answer, Question } from "./modeAnswers.ts"
 
@@ -34,6 +35,7 @@ interface LockChange extends Claims<Key> {
 
 export interface TreeHandlers {
   readonly acquire: (request: Claims<Key> & LockRequest) => RequestEffect<Option<Grant>>
+  readonly acquireAll: (requests: ReadonlyArray<Claims<Key> & LockRequest>) => HandlerEffect<Results<Option<Grant>>>
   readonly upgrade: (
     change: LockChange & Pick<LockRequest, "holding"> & { readonly ifFree?: boolean | undefined }
   ) => RequestEffect<number>
@@ -77,7 +79,7 @@ export interface Locks {
   readonly tree: (description: TreeDescription) => TreeHandlers
   /** The handlers of the coordination primitives. */
   readonly tools: (description: CoordinationDescription) => LockHandlers & SynchronizerHandlers
-  readonly release: (kind: ClientLocks.RequestKind, id: CallId) => HandlerEffect<void>
+  readonly release: (requests: ReadonlyArray<ClientLocks.Ending>) => HandlerEffect<void>
 }
 
 export interface Sessions {

@@ -1,4 +1,6 @@
 /** The calls that open, renew and close the session of a client (`client/ClientSession.ts`). Each store has them. */
+import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Schema from "effect/Schema"
 import { Name, RequestKind, sessionsTag } from "../../protocol/calls/sessionHeaders.ts"
 import { Identified } from "../../protocol/store/storeIdentity.ts"
@@ -52,8 +54,8 @@ export const releaseCall = () =>
     "read",
     { kind: RequestKind, id: RequestId },
     Schema.Void,
-    (p, { locks }) => locks.release(p.kind, p.id),
-    keepAlive
+    (p, { locks }) => locks.release([p]),
+    { ...keepAlive, runAll: (all, { locks }) => Effect.as(locks.release(all), all.map(Exit.succeed)) }
   )
 
 type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, server: ServerCall) => Result : never

@@ -3,6 +3,7 @@
  * limits their size. A user needs a permission for each path that it locks or sees.
  */
 import * as Effect from "effect/Effect"
+import * as Exit from "effect/Exit"
 import * as Option from "effect/Option"
 import { type Key, KeyError, maxKeyBytes, type Part } from "@weft/domain/core/keys/Key"
 import { encode } from "@weft/domain/core/keys/KeyCodec"
@@ -15,6 +16,7 @@ import * as Lock from "@weft/domain/Lock"
 import { covers, missingPermission, type Need, stepsOf } from "../../auth/needs.ts"
 import { permissionsOf, whileAllowed } from "../../auth/permitted.ts"
 import { currentCaller } from "../../auth/Caller.ts"
+import type { Grant } from "../../collections/locks/fields.ts"
 import type { Claims, RequestEffect, TreeHandlers } from "../../collections/locks/handlerTypes.ts"
 import { grantOf } from "./requestHandlers.ts"
 
@@ -47,18 +49,22 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
   const tree = Lock.make(name, { store, maxWaiters })
   const needOf = (path: ReadonlyArray<Part>): Need => ({ kind: "lock", tree: name, path })
 
-  const withPaths = <A>(
-    keys: Claims<Key>,
-    use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>
-  ): RequestEffect<A> => {
+  const pathsOf = (keys: Claims<Key>): Claims<ReadonlyArray<Part>> | StoreError => {
     let bytes = 0
     const claims = mapClaims(name, keys, (key) => {
       const path = bytes > maxTicketBytes || key.length > maxTicketBytes ? [null] : partsOf(key)
       bytes += (path.length + 1) * (key.length + bytesPerTicket)
       return path
     })
-    if (StoreError.is(claims)) return Effect.fail(claims)
-    return bytes > maxTicketBytes ? Effect.fail(tooDeep(bytes)) : use(claims)
+    return !StoreError.is(claims) && bytes > maxTicketBytes ? tooDeep(bytes) : claims
+  }
+
+  const withPaths = <A>(
+    keys: Claims<Key>,
+    use: (claims: Claims<ReadonlyArray<Part>>) => RequestEffect<A>
+  ): RequestEffect<A> => {
+    const claims = pathsOf(keys)
+    return StoreError.is(claims) ? Effect.fail(claims) : use(claims)
   }
 
   const ifAllowed = <A>(
@@ -72,8 +78,8 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
       )
     )
 
-  /** Returns whether the calling user may see a path. Fails if it may see none. */
-  const visibility = Effect.gen(function* () {
+  /** Returns whether the calling user may lock and see a path. Fails if it may lock none. */
+  const allowedPaths = Effect.gen(function* () {
     const caller = yield* currentCaller
     if (caller._tag === "Administrator") return () => true
     const permissions = Option.getOrUndefined(yield* permissionsOf(caller))
@@ -82,7 +88,22 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
     return yield* denied(missingPermission(caller.user, needOf([])), { code: "MissingPermission" })
   })
 
+  /** Leaves out a request that is invalid or denied, which gets its error from `acquire`. */
+  const acquireAll: TreeHandlers["acquireAll"] = Effect.fnUntraced(function* (requests) {
+    const mayLock = yield* allowedPaths
+    const valid = requests.flatMap((request, index) => {
+      const claims = pathsOf(request)
+      const isValid = !StoreError.is(claims) && claims.read.every(mayLock) && claims.write.every(mayLock)
+      return isValid ? { ...request, claims, index } : []
+    })
+    const results: Array<Exit.Exit<Option.Option<Grant>> | undefined> = []
+    for (const [i, grant] of (yield* ClientLocks.requestAll(store, name, valid)).entries())
+      results[valid[i]!.index] = grant && Exit.succeed(Option.some(grant))
+    return results
+  })
+
   return {
+    acquireAll,
     acquire: (request) =>
       ifAllowed(request, (claims) => grantOf(store, name, request, tree.request(claims, { owner: request.owner }))),
     upgrade: (change) =>
@@ -90,7 +111,7 @@ export const treeHandlers = ({ maxWaiters, name, store }: TreeDescription): Tree
     // A downgrade only releases a part of the caller's own lock, so it needs no permission.
     downgrade: ({ abandoned, id, stamp, ...keys }) =>
       withPaths(keys, (claims) => ClientLocks.downgrade(store, { tree: name, stamp, claims }, id, abandoned)),
-    status: Effect.flatMap(visibility, (isVisible) =>
+    status: Effect.flatMap(allowedPaths, (isVisible) =>
       Effect.map(tree.status, (all) =>
         all.filter(({ path }) => isVisible(path)).map((status) => ({ ...status, path: encode(status.path) }))
       )

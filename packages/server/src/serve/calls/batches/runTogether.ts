@@ -1,4 +1,7 @@
-/** Runs a batch of point reads in one transaction, which costs a third less than running them apart (`runApart.ts`). */
+/**
+ * Runs a batch of calls that may run twice in one transaction: point reads, or requests or releases of locks. That costs
+ * less than running them apart (`runApart.ts`).
+ */
 import * as Cause from "effect/Cause"
 import * as Effect from "effect/Effect"
 import * as Exit from "effect/Exit"
@@ -44,4 +47,20 @@ export const pointReadRunner = (member: Member, operation: Call<any, any, any>) 
       })
     })
   }
+}
+
+/** For an operation with `runAll`. If that fails, no call has a result, and each gets its error when it runs apart. */
+export const sharedRunner = (member: Member, operation: Call<any, any, any>) => {
+  const { decode, encode } = codecsOf(member, operation)
+  return Effect.fnUntraced(function* ({ calls }: BatchPayload, server: ServerCall) {
+    const indexes = calls.flatMap((text, index) => (text === absent ? [] : index))
+    const all = Effect.flatMap(
+      Effect.forEach(indexes, (index) => Effect.suspend(() => decode(calls[index]!))),
+      (payloads) => operation.runAll!(payloads, server)
+    )
+    const texts = calls.map(() => absent)
+    for (const [i, result] of (yield* Effect.catchCauseIf(all, isCausedByCall, () => Effect.succeed([]))).entries())
+      if (result !== undefined) texts[indexes[i]!] = yield* encode(result)
+    return texts
+  })
 }
