@@ -199,6 +199,29 @@ withFile(
   }
 )
 
+withFile("a commit is a bulk load only if it does more than make up for deletions", (file) => {
+  const store = open(file)
+  const sets = (prefix: string, count: number, bytes = 200) =>
+    Array.from({ length: count }, (_, i) => set(`${prefix}${i}`, "x".repeat(bytes)))
+  const clear: Write = { _tag: "DeleteRange", start: "", end: "\xff" }
+  /** The log row of a bulk load omits its values. */
+  const isLoad = (writes: ReadonlyArray<Write>) => {
+    commit(store, writes)
+    return !Buffer.from(store.database.logRow(store.seq).body).includes("x".repeat(200))
+  }
+  assert.isTrue(isLoad(sets("first", 64)))
+  for (const prefix of ["second", "third"]) {
+    commit(store, [clear])
+    assert.isFalse(isLoad(sets(prefix, 64)))
+  }
+  assert.isTrue(isLoad(sets("more", 64)))
+  assert.isFalse(isLoad(sets("few", 10)))
+  commit(store, sets("large", 200, 10_000))
+  commit(store, [clear])
+  assert.deepStrictEqual([isLoad(sets("a", 100, 10_000)), isLoad(sets("b", 10, 10_000))], [false, true])
+  store.close()
+})
+
 for (const [valueBytes, count, maxBytes, maxStatements] of [
   [50, 20_000, 75, 0.05],
   [1000, 3000, 1450, 0.4]

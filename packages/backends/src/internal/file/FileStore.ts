@@ -8,7 +8,7 @@
  * commit is checked after BEGIN IMMEDIATE, and it is acknowledged after COMMIT returned.
  *
  * A commit goes to the log first. A *flush* later writes its cells to the table, in steps (`UnflushedCells.ts`). A
- * *bulk load* writes directly to the table, and its log row omits the new values.
+ * *bulk load* writes directly to the table, and its log row omits the new values (`BulkLoads.ts`).
  */
 import type { ReadCache } from "@weft/domain/Backend"
 import * as Apply from "@weft/domain/core/commits/Apply"
@@ -25,6 +25,7 @@ import { LogEnds } from "./LogEnds.ts"
 import { readOutcomes, recordOutcomes } from "./loggedOutcomes.ts"
 import { needsNoSync, versionAfterLoss } from "./unsyncedCommits.ts"
 import { CellWrite } from "./blockWrites.ts"
+import { BulkLoads } from "./BulkLoads.ts"
 import { CellTable } from "./CellTable.ts"
 import { commitsAfter, type Step } from "./loggedCommits.ts"
 import { ReadCacheUndo } from "./ReadCacheUndo.ts"
@@ -42,9 +43,6 @@ const maxRecentKeyBytes = 1024 * 1024
 
 /** How much of the log is read when the store is opened, in bytes, unless more of it is unflushed. */
 const recentLogBytes = 512 * 1024
-
-/** A commit that inserts values of this many bytes is a bulk load. */
-const bulkLoadBytes = 4096
 
 /** Default of `maxLogBytes`, in bytes. It applies even if `recentCommits` would keep more. */
 export const defaultMaxLogBytes = 256 * 1024 * 1024
@@ -70,6 +68,7 @@ export class FileStore implements Apply.View {
   private readonly unflushed: UnflushedCells
   /** The batch up to which the table has all changes. */
   private flushedTo = 0
+  private readonly bulkLoads = new BulkLoads()
   private readonly writer = new LogWriter()
   recent: RecentCommits
   private outcomes: Outcomes
@@ -208,7 +207,7 @@ export class FileStore implements Apply.View {
       const deltas: Array<LoggedDelta> = []
       const replies = batches.map((batch) => {
         const { delta, replies } = Apply.apply(this, batch)
-        const isBulk = delta.commits.some(isBulkLoad)
+        const isBulk = this.bulkLoads.record(delta.commits)
         deltas.push({ commits: delta.commits, outcomes: delta.outcomes, omitNewValues: isBulk })
         undo.save(delta)
         if (isBulk) this.writeToTable(delta)
@@ -505,10 +504,4 @@ const unflushedChanges = (deltas: ReadonlyArray<LoggedDelta>): number => {
   for (const { commits, omitNewValues } of deltas)
     if (omitNewValues !== true) for (const { changes } of commits) count += changes.length
   return count
-}
-
-const isBulkLoad = ({ changes }: Commit.CommitRecord): boolean => {
-  let bytes = 0
-  for (const { after, before } of changes) if (before === undefined) bytes += after!.value.size
-  return bytes >= bulkLoadBytes
 }
