@@ -85,7 +85,8 @@ const readsOf = ({ isTraced, server }: Setting, label: string, member: Member, g
   const operation = refusingDisputedNulls(member, given)
   const runEach = apartRunner(label, member, operation, isTraced, server.scope)
   const runOne = runnerOf(server, label, member, operation)
-  const apart: Run = (payload, request, authorize) => runEach(payload, request, (own) => runOne(own, request, authorize))
+  const apart: Run = (payload, request, authorize) =>
+    runEach(payload, request, (own) => runOne(own, request, authorize))
   // Each traced call needs spans of its own.
   const { isPointRead = false, runAll } = operation
   if ((!isPointRead && runAll === undefined) || isTraced) return apart

@@ -14,10 +14,14 @@ const idOf = (sequence: number) => ({ series: "a", sequence })
 const release = (sequence: number) => ClientLocks.release(Store, [{ kind: "lock", id: idOf(sequence) }])
 const request = <A>(sequence: number, work: Effect.Effect<A>) =>
   ClientLocks.request(Store, "files", { id: idOf(sequence), holding: [], isOnlyGrant: true }, lock.withLock(work))
+const requestAll = (series: string) =>
+  ClientLocks.requestAll(Store, "files", [
+    { id: { series, sequence: 1 }, holding: [], claims: { read: [], write: ["/reports"] }, owner: "", ifFree: false }
+  ])
 
 type Counts = Array<{ reads: number; ranges: number; writes: number }>
 
-const withClient = (test: (commits: Counts) => Effect.Effect<void, unknown, Store>) =>
+const withClient = (test: (commits: Counts) => Effect.Effect<void, unknown, Store>, far = FarStore.remote) =>
   Effect.gen(function* () {
     const [store, commits] = [MemoryBackend.make(), [] as Counts]
     const commit: typeof store.commit = (requests) => {
@@ -25,7 +29,7 @@ const withClient = (test: (commits: Counts) => Effect.Effect<void, unknown, Stor
         commits.push({ reads: reads.length, ranges: ranges.length, writes: writes.length })
       return store.commit(requests)
     }
-    const server = yield* FarStore.openProcess(FarStore.remote({ ...store, commit }))
+    const server = yield* FarStore.openProcess(far({ ...store, commit }))
     yield* server.run(ClientSessions.open(Store, "client", undefined, Effect.void))
     yield* server.run(Effect.provideContext(test(commits), ClientSessions.contextOf(Store, "client")))
   }).pipe(Effect.scoped, (program) => new Sim().run(program))
@@ -55,4 +59,29 @@ it("no grant is reported under a session that has ended meanwhile", () =>
       })
       expect(error.reason._tag).toBe("LockLost")
     })
+  ))
+
+it("nor is one of several requests that share their commit", () =>
+  withClient(
+    Effect.fnUntraced(function* () {
+      // The session of a client is a `SessionEnd`.
+      const session = (yield* ClientSessions.current(Store)) as unknown as SessionEnd
+      yield* Effect.forkChild(
+        Effect.delay(
+          Effect.sync(() => session.end("its client closed it")),
+          3
+        )
+      )
+      expect(yield* requestAll("b")).toEqual([undefined])
+    })
+  ))
+
+it("requests that share their commit don't overtake the release before them", () =>
+  withClient(
+    Effect.fnUntraced(function* () {
+      yield* request(1, Effect.void)
+      const [, [grant]] = yield* Effect.all([release(1), requestAll("b")], { concurrency: 2 })
+      expect(grant).toBeDefined()
+    }),
+    FarStore.uncached
   ))

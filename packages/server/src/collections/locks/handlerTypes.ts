@@ -4,6 +4,7 @@
  * `ServerCall`.
  */
 import type * as Effect from "effect/Effect"
+import type { Exit } from "effect/Exit"
 import type { Option } from "effect/Option"
 import type { Result } from "effect/Result"
 import type { ModeStatus, Passage, Term } from "@weft/domain/Coordination"
@@ -14,7 +15,6 @@ import type { LockError, LockStatus } from "@weft/domain/Lock"
 import type { StoreError } from "@weft/domain/StoreError"
 import type { CallId } from "../../protocol/calls/callId.ts"
 import type { Identified } from "../../protocol/store/storeIdentity.ts"
-import type { Results } from "../Kind.ts"
 import type { Grant, LockRequest } from "./fields.ts"
 import type { Answer, Question } from "./modeAnswers.ts"
 
@@ -22,6 +22,9 @@ type HandlerEffect<A> = Effect.Effect<A, StoreError, any>
 
 /** The effect of a handler that requests a lock, and so may also fail with `LockError`. */
 export type RequestEffect<A> = Effect.Effect<A, LockError | StoreError, any>
+
+/** For each of several calls, its result if it has one. */
+export type Results<A> = ReadonlyArray<Exit<A> | undefined>
 
 export interface Claims<P> {
   readonly read: ReadonlyArray<P>

@@ -50,13 +50,10 @@ const sessionTable = () => ({
  * after every request.
  */
 export const releaseCall = () =>
-  rpc(
-    "read",
-    { kind: RequestKind, id: RequestId },
-    Schema.Void,
-    (p, { locks }) => locks.release([p]),
-    { ...keepAlive, runAll: (all, { locks }) => Effect.as(locks.release(all), all.map(Exit.succeed)) }
-  )
+  rpc("read", { kind: RequestKind, id: RequestId }, Schema.Void, (p, { locks }) => locks.release([p]), {
+    ...keepAlive,
+    runAll: (all, { locks }) => Effect.as(locks.release(all), all.map(Exit.succeed))
+  })
 
 type Handler<F> = F extends (payload: infer P) => infer Result ? (payload: P, server: ServerCall) => Result : never
 
