@@ -82,6 +82,12 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     isApplication: true,
     load: () => workloadsOf(import("./applications/jobs.ts"))
   },
+  workflows: {
+    title: "durable workflows with steps, signals and children on PostgreSQL, beside DBOS",
+    needs: [postgres, compiler],
+    isApplication: true,
+    load: () => workloadsOf(import("./applications/workflows.ts"))
+  },
   "idle-tenants": {
     title: "the CPU time of 100 idle tenants, each with a worker, beside pg-boss and BullMQ",
     needs: [postgres, redis],

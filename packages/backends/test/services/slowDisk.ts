@@ -12,7 +12,7 @@ export const compiler: Needed = { program: "cc", packages: ["gcc", "libc6-dev"] 
 export const withoutSlowDisk = (): string | undefined =>
   process.platform === "linux" ? missing(compiler) : "a slow disk needs Linux"
 
-/** The size of the file `DELAY` is the time of a sync in milliseconds, and that of `COUNT` their number. Nothing is synced. */
+/** The size of the file `DELAY` is the time of a sync in microseconds, and that of `COUNT` their number. Nothing is synced. */
 const source = `
 #include <fcntl.h>
 #include <sys/stat.h>
@@ -22,7 +22,7 @@ const source = `
 int fdatasync(int file) {
   struct stat delay;
   if (stat(DELAY, &delay) != 0) return 0;
-  struct timespec left = { delay.st_size / 1000, delay.st_size % 1000 * 1000000 };
+  struct timespec left = { delay.st_size / 1000000, delay.st_size % 1000000 * 1000 };
   while (nanosleep(&left, &left) != 0) {}
   int count = open(COUNT, O_WRONLY | O_APPEND);
   write(count, "x", 1);
@@ -58,7 +58,7 @@ export class SlowDisk {
 
   /** Applies to the syncs that begin from now on. */
   setSyncMillis(millis: number): void {
-    fs.truncateSync(this.delay, millis)
+    fs.truncateSync(this.delay, Math.round(millis * 1000))
   }
 
   /** How many syncs have ended. */
