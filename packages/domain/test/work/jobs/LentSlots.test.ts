@@ -12,7 +12,8 @@ const slotsOf = (isOpen: boolean) =>
     untilStopped: Effect.never,
     untilLimited: Effect.never,
     untilUnpaused: Effect.void,
-    isOpen: Effect.succeed(isOpen)
+    isOpen: Effect.succeed(isOpen),
+    mayKeep: () => true
   })
 
 const begin = Effect.forkChild({ startImmediately: true })
