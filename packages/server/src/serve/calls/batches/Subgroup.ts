@@ -138,20 +138,12 @@ export class Subgroup {
 
   /** Runs the calls, and returns the state of the group after them. */
   run(): AnyEffect<State> {
-    const { done, group, results } = this
+    const { group, results } = this
     if (!beginSharing(this.attempt)) return Effect.succeed("stopped")
     const { transaction } = this.attempt
     const { roundTrips } = transaction
-    // A race would wait until its loser has ended. So the calls run outside of it.
-    const raced = Effect.contextWith((context: Context.Context<any>) => {
-      this.context = context
-      this.beginCalls()
-      // The call of a collection waits only for the store, as it would alone.
-      if (Deferred.isDoneUnsafe(done) || !group.calls.isFunction) return Deferred.await(done)
-      return Effect.raceFirst(asOwnSide(Deferred.await(done)), this.untilSlow())
-    })
     return Effect.map(
-      Effect.onExitPrimitive(raced, () => this.end()),
+      !group.calls.isFunction && group.history.streak >= hotStreak ? this.runFirst() : this.runAll(),
       () => {
         group.lastSingle = results.length === 1 ? this.attempt : undefined
         group.history.wasSlow = this.slowIndex !== undefined
@@ -161,6 +153,27 @@ export class Subgroup {
         return results.length === this.size ? "complete" : this.isStopped ? "stopped" : "open"
       }
     )
+  }
+
+  /** Only one write of a hot key can join. It waits only for the store, so it needs no fiber of its own. */
+  private runFirst(): AnyEffect<void> {
+    return Effect.flatMap(this.call(0), () => {
+      Deferred.doneUnsafe(this.done, Exit.void)
+      return Deferred.await(this.done)
+    })
+  }
+
+  private runAll(): AnyEffect<void> {
+    const { done, group } = this
+    // A race would wait until its loser has ended. So the calls run outside of it.
+    const raced = Effect.contextWith((context: Context.Context<any>) => {
+      this.context = context
+      this.beginCalls()
+      // The call of a collection waits only for the store, as it would alone.
+      if (Deferred.isDoneUnsafe(done) || !group.calls.isFunction) return Deferred.await(done)
+      return Effect.raceFirst(asOwnSide(Deferred.await(done)), this.untilSlow())
+    })
+    return Effect.onExitPrimitive(raced, () => this.end())
   }
 
   /** How many calls the group has from this subgroup on. */
