@@ -57,6 +57,7 @@ const takingLong = [
   "packages/domain/test/work/workflows/compensation.test.ts",
   "packages/domain/test/work/workflows/crashes.test.ts",
   "packages/domain/test/work/workflows/defects.test.ts",
+  "packages/domain/test/work/workflows/eager/eagerStarts.test.ts",
   "packages/domain/test/work/workflows/edits/branches.test.ts",
   "packages/domain/test/work/workflows/effectCombinators.test.ts",
   "packages/domain/test/work/workflows/engine.test.ts",

@@ -60,22 +60,31 @@ class Insert implements Participant {
  * the guess. On a store on this host, or without a cache for the operation's other reads, a guess would save nothing.
  */
 export const assumeNew = (tx: TxView, collection: Key, keys: ReadonlyArray<Key>): void => {
+  if (asAttempt(tx).transaction.isOneOperation) assumeAbsent(tx, collection, keys)
+}
+
+/**
+ * Like `assumeNew`, also in a larger transaction. That must be Weft's own, so that no user sees the guess. Returns
+ * whether it has guessed.
+ */
+export const assumeAbsent = (tx: TxView, collection: Key, keys: ReadonlyArray<Key>): boolean => {
   const attempt = asAttempt(tx)
-  if (!attempt.transaction.isOneOperation || !mayGuess(attempt)) return
+  if (!mayGuess(attempt)) return false
   const { capabilities, readCache } = attempt.engine.backend
-  if (readCache === undefined || capabilities.reach === "host") return
+  if (readCache === undefined || capabilities.reach === "host") return false
   const { unacknowledged } = readerOf(attempt).speculativeReads
   const unknown: Array<Key> = []
   for (const key of keys) {
     const cached = readCache.cell(key)
-    if (typeof cached === "object" || unacknowledged.get(key) !== undefined) return
+    if (typeof cached === "object" || unacknowledged.get(key) !== undefined) return false
     if (cached === "unknown") unknown.push(key)
   }
-  if (unknown.length === 0) return
+  if (unknown.length === 0) return false
   const { transaction } = attempt
   const insert = transaction.find(Insert.is) ?? transaction.join(new Insert(attempt, collection))
   for (const key of unknown) {
     insert.keys.push(key)
     if (insert.guesses) assume(tx, key, undefined)
   }
+  return insert.guesses
 }

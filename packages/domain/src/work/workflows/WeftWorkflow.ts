@@ -74,6 +74,7 @@ import { DataWaits } from "./run/DataWaits.ts"
 import { PromptWaits } from "./run/PromptWaits.ts"
 import type { Shared } from "./run/RunState.ts"
 import { asEngine, CurrentRun, CurrentStep, beforeCommand, type WorkflowRun } from "./run/WorkflowRun.ts"
+import { type EagerRun, startExecution } from "./start.ts"
 import {
   childOf,
   childSignal,
@@ -228,11 +229,16 @@ const resumeOrDie = Effect.fnUntraced(function* (shared: Shared, ref: Ref) {
 /** The part of the engine that starts, watches and stops executions. */
 const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<WorkflowEngine.Encoded, RunMethodName> => {
   const { executions, store } = shared
-  const wait = <A, E>(self: Effect.Effect<A, E, Store>) =>
-    guarded(
-      shared,
-      Effect.raceFirst(closed, asOwnSide(store.engine.outages.retry(tracked(Store, "awaiting", self), isOutage)))
-    )
+  const retried = <A, E>(self: Effect.Effect<A, E, Store>) =>
+    store.engine.outages.retry(tracked(Store, "awaiting", self), isOutage)
+  const untilClosed = <A, E>(self: Effect.Effect<A, E, Store>) =>
+    guarded(shared, Effect.raceFirst(closed, asOwnSide(self)))
+  const wait = <A, E>(self: Effect.Effect<A, E, Store>) => untilClosed(retried(self))
+  const resultOf = Effect.fnUntraced(function* (workflow: Workflow.Any, ref: Ref, eager: EagerRun | undefined) {
+    if (eager !== undefined) yield* eager.ended.await
+    const exit = eager?.result ? exitOf(executions, workflow, ref, eager.result) : awaitExit(executions, workflow, ref)
+    return new Workflow.Complete({ exit: yield* retried(exit) })
+  })
   const interrupt = (how: "safe" | "unsafe") =>
     Effect.fnUntraced(function* (workflow: Workflow.Any, id: string) {
       const ref: Ref = [workflow._tag, id]
@@ -250,11 +256,11 @@ const callerMethods = (shared: Shared, closed: Effect.Effect<never>): Omit<Workf
     const refuseOther = isCompared ? refusingOther(shared, workflow, ref, given, json) : undefined
     const comparison = yield* comparisonOf(workflow.payloadSchema, given, json)
     const payload = { json, scheduling: Scheduling.choose(workflow, given), refuseOther, ...comparison, ...label }
-    const start = Effect.asVoid(Tx.transact(executions.start(ref, payload)))
-    if (discard) return yield* guarded(shared, start)
-    yield* wait(start)
+    const start = startExecution(executions, ref, payload)
+    if (discard) return yield* guarded(shared, Effect.asVoid(start))
     if (workflow.suspendedRetrySchedule === undefined)
-      return new Workflow.Complete({ exit: yield* wait(awaitExit(executions, workflow, ref)) })
+      return yield* untilClosed(Effect.flatMap(retried(start), (eager) => resultOf(workflow, ref, eager)))
+    yield* wait(start)
     // The caller's schedule limits how long it waits for a suspended execution.
     return yield* wait(
       Tx.transact(

@@ -110,11 +110,11 @@ it("each part of an execution has a fixed cost", async () => {
   expect(["", line("", columns), ...lines, ""].join("\n")).toMatchInlineSnapshot(`
     "
                         transactions  commits  reads  cells  bytes  fibers
-    a start and an end             8        4      3     16    620      21
-    with three steps              10        6      3     22    985      30
+    a start and an end             2        2      0     12    544       7
+    with three steps               4        4      0     18    909      16
     a further step                 1        1      0      2    120       2
     a signal                       4        2      4      6    348      12
-    a child                        9        4      8     25   1689      36
+    a child                       10        4     10     25   1689      36
     "
   `)
 })

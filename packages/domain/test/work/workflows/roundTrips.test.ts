@@ -29,5 +29,5 @@ law("a full worker that alternates wake-ups and starts takes a fixed number of r
   const app = yield* scenario(() => inOrder(work("a"), sleep("s", 2_000), work("b")), { concurrency: 1 })
   const execute = (i: number) => app.call(app.workflow.execute({ key: `${i}` }, { discard: true }))
   yield* Effect.all([Effect.forEach([1, 2, 3, 4, 5, 6, 7, 8], execute), app.work, Effect.sleep(20_000)])
-  assert.strictEqual(counts.calls, 206)
+  assert.strictEqual(counts.calls, 202)
 })

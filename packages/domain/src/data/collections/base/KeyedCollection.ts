@@ -42,6 +42,18 @@ export class KeyedCollection<K, V> {
     return cellKey
   }
 
+  /** Lets Weft's own code find the cell of an item, from a public handle of a map or a set. */
+  static cellKeyIn<K>(handle: { readonly has: (key: K) => unknown }, tx: TxView, key: K): Key {
+    // The cast is right, because the type of a handle only hides its class.
+    return (handle as KeyedCollection<K, unknown>).cellKey(tx, key)
+  }
+
+  /** Like `cellKeyIn`, for the cells of a range. */
+  static cellsIn<K>(handle: { readonly has: (key: K) => unknown }, tx: TxView, range: Range<K>) {
+    const { base, key } = handle as KeyedCollection<K, unknown>
+    return rangeOf(base.items, key, range, schemaContextOf(tx))
+  }
+
   /** Like `cellKey`, for an operation that may add the key. */
   protected keyToStore(tx: TxView, key: K): Key {
     const cellKey = this.cellKey(tx, key)

@@ -75,6 +75,8 @@ export class RunStorage {
    * due later must not end yet, because it might overtake a signal that the run has not read.
    */
   knownMillis = 0
+  /** Set in an eager run (`start.ts`). It has read nothing, so the read cache lacks what its commits check. */
+  guesses = false
 
   constructor(run: Run) {
     this.run = run
@@ -233,6 +235,7 @@ export class RunStorage {
   }
 
   private *commitBody(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
+    if (this.guesses) yield* this.run.shared.executions.assumeNo(this.run.ref, "interrupt")
     yield* this.fence
     yield* this.write(changes)
     if (commands.length > 0) yield* Effect.all(commands, together)

@@ -142,3 +142,4 @@ export const jobOptionsOf = ({ scheduling: { group, priority = 0 } = {} }: Entry
   priority: 2 * priority + (kind === "start" ? 1 : 0),
   group: group && { ...group, [byPriority]: true }
 })
+export type JobOptions = ReturnType<typeof jobOptionsOf>

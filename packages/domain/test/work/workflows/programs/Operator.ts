@@ -58,9 +58,12 @@ export class Operator {
     this.root = { key: `${seed}`, life, place: life, amount: 1, program, halts, groupLimit, since: ledger.now() }
   }
 
+  execute() {
+    return workflowOf(this.root.halts).execute(payloadOf(this.root), { discard: true })
+  }
+
   start() {
-    const root = this.root
-    return Effect.andThen(workflowOf(root.halts).execute(payloadOf(root), { discard: true }), this.serve(root))
+    return Effect.andThen(this.execute(), this.serve(this.root))
   }
 
   /** Removes the outermost execution. Its next start has this `life`, and needs its signals again. */

@@ -117,6 +117,8 @@ export interface Scenario {
   readonly halts?: true
   readonly twoWorkers?: true
   readonly hasUnequalLoad?: true
+  /** The first worker is awake, and starts the program itself. */
+  readonly startsEagerly?: true
   /** The executions have priorities, and are in one group with this concurrency (`groups.ts`). */
   readonly groupLimit?: number
   /** The operator ends each backoff that it sees. */

@@ -292,10 +292,11 @@ const themes = [timerScenario, failedCompensationScenario, timerScenario, batchS
 
 /**
  * Returns all scenarios of a seed. The second is small, and only for simulated time. Half of the seeds repeat both in a
- * group.
+ * group, and the others repeat the first with an eager start.
  */
 export const scenariosOf = (seed: number): ReadonlyArray<Scenario> => {
   const plain = [generate(seed), themes[seed % themes.length]!(new Prng(seed).fork(), seed)]
   const random = new Prng(seed).fork().fork()
-  return random.chance(0.5) ? [...plain, ...plain.flatMap((it) => withGroups(random, it))] : plain
+  if (random.chance(0.5)) return [...plain, ...plain.flatMap((it) => withGroups(random, it))]
+  return [...plain, { ...plain[0]!, startsEagerly: true }]
 }

@@ -8,7 +8,7 @@ import { chooseSeed } from "../../../../testing/Prng.ts"
 import { isFullScale } from "../../../../testing/scale.ts"
 import { scenariosOf } from "./generate.ts"
 import { describeFault, judge } from "./judge.ts"
-import { simulate } from "./simulate.ts"
+import { simulate, situations } from "./simulate.ts"
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 20_000 : 45))
 const first = chooseSeed()
@@ -33,6 +33,7 @@ it(`the random programs of ${count} seeds satisfy all invariants`, { timeout: 7_
       const replay = `WEFT_SEED=${seed} WEFT_HISTORIES=1 npx vitest run programs.simulation`
       if (fault !== undefined) assert.fail(`${replay}\n${await describeFault(scenario, fault)}`)
     }
+  situations.assertAllReached()
 })
 
 it("a seed gives the same events each time", async () => {
