@@ -23,12 +23,22 @@ const CutOffNotice = ({ shown, total }: { readonly shown: number; readonly total
 const actionColumn = <A,>({ mayWrite, user }: Status, cell: Column<A>["cell"]): ReadonlyArray<Column<A>> =>
   mayWrite && user === undefined ? [{ title: "", class: "number actions below", cell }] : []
 
-const EndSession = ({ name, session, stamp }: { name: string; session: string; stamp?: number }) => (
+const EndSession = ({
+  index,
+  name,
+  session,
+  stamp
+}: {
+  name: string
+  session: string
+  stamp?: number
+  index?: number
+}) => (
   <Action
     class="danger"
-    target={[session, stamp]}
+    target={[session, stamp, index]}
     confirm={`End the session of ${name}? It loses all its locks, and its jobs start again.`}
-    run={(admin) => admin["Admin.endSession"]({ session, stamp })}
+    run={(admin) => admin["Admin.endSession"]({ session, stamp, index })}
     done={(hasEnded) => (hasEnded ? `Ended the session of ${name}.` : unchanged("It was already gone."))}
   >
     End session
@@ -80,13 +90,20 @@ export const Locks = ({ status }: { readonly status: Status }) => (
                   status,
                   (request) =>
                     request.state === "holds" && (
-                      <EndSession name={processOf(request)} session={request.session!} stamp={request.stamp} />
+                      <EndSession
+                        name={processOf(request)}
+                        session={request.session!}
+                        stamp={request.stamp}
+                        index={request.index}
+                      />
                     )
                 )
               ]}
               // An open question must stay with its request, also if rows move.
               keyOf={(request, i) =>
-                request.session === undefined ? i : `${request.session} ${request.stamp} ${nameOf(request)}`
+                request.session === undefined
+                  ? i
+                  : `${request.session} ${request.stamp} ${request.index} ${nameOf(request)}`
               }
               empty="Nobody holds a lock that you can see."
             />

@@ -329,7 +329,7 @@ const handlersWith = (shared: Shared, bulk: BulkRuns, identity: Identity, { hasL
       Effect.flatMap(Effect.flatMap(openAny(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
     "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),
     "Admin.clients": () => Effect.flatMap(viewer, (v) => asServer(clients(v, maxRows))),
-    "Admin.endSession": ({ session, stamp }) => Effect.flatMap(viewer, (v) => endSession(v, session, stamp)),
+    "Admin.endSession": (p) => Effect.flatMap(viewer, (v) => endSession(v, p.session, p)),
     "Admin.history": ({ afterMillis }) => Effect.map(onlyAdministrators, () => samples.after(afterMillis)),
     "Admin.overview": ({ past }) => Stream.unwrap(Effect.map(onlyAdministrators, () => samples.follow(past)))
   })

@@ -5,6 +5,7 @@
  */
 import * as Effect from "effect/Effect"
 import { electionTree, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { comparePositions } from "@weft/domain/core/locks/LockCells"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { type CleanupAction, clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
 import { endSession as end, InspectProcesses } from "@weft/domain/internal"
@@ -29,7 +30,7 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
   Effect.map(InspectProcesses.lockRequests, (found) =>
     found
       .filter((request) => maySee(viewer, request) && (!request.isTree || claimOf(request.mode) !== undefined))
-      .map(({ isTree, mode, owner, path, session, since, stamp, state, tree }) => ({
+      .map(({ index, isTree, mode, owner, path, session, since, stamp, state, tree }) => ({
         tree,
         path: lockPath(path),
         mode: isTree ? claimOf(mode)! : mode,
@@ -37,22 +38,29 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
         session: viewer.user === undefined ? session : undefined,
         state,
         stamp,
+        index,
         // A user of the raw store may have stored any value here.
         sinceMillis: Number.isFinite(since) ? since : undefined
       }))
-      .sort((a, b) => compare(a.tree, b.tree) || compare(a.path, b.path) || a.stamp - b.stamp)
+      .sort((a, b) => compare(a.tree, b.tree) || compare(a.path, b.path) || comparePositions(a, b))
   )
 
 const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))
 
 /**
  * Ends a session, and returns whether it did so. With `stamp`, it does so only if the session still holds the lock of
- * that request. While a person decides whether to confirm, the process may recover and release the lock.
+ * that request. While a person decides whether to confirm, the process may recover and release the lock. `index` tells
+ * the requests of one commit apart.
  */
-export const endSession = Effect.fnUntraced(function* (viewer: Viewer, session: string, stamp: number | undefined) {
+export const endSession = Effect.fnUntraced(function* (
+  viewer: Viewer,
+  session: string,
+  { index, stamp }: { readonly stamp?: number | undefined; readonly index?: number | undefined }
+) {
   if (viewer.user !== undefined) return yield* denied("Only administrators may end a session. Nothing was changed")
   if (viewer.isReadOnly) return yield* denied("This dashboard is read-only. Nothing was changed")
-  const isHeld = (each: LockRequest) => each.session === session && each.stamp === stamp && each.state === "holds"
+  const isHeld = (each: LockRequest) =>
+    each.session === session && each.stamp === stamp && each.index === (index ?? each.index) && each.state === "holds"
   if (stamp !== undefined && !(yield* lockRequests(viewer)).some(isHeld)) return false
   return yield* end(Store, session)
 })

@@ -118,7 +118,7 @@ for (const by of ["page", "command line"]) {
         ["holds write", "waits write"]
       )
       if (by === "page") {
-        const [holder, waiter] = requests.map(({ session, stamp }) => ({ session: session!, stamp }))
+        const [holder, waiter] = requests.map(({ index, session, stamp }) => ({ session: session!, stamp, index }))
         assert.isFalse(yield* admin["Admin.endSession"](waiter!))
         assert.isTrue(yield* admin["Admin.endSession"](holder!))
       } else {

@@ -7,8 +7,8 @@ import * as Result from "effect/Result"
 import type { StoreError } from "../../backend/StoreError.ts"
 import * as modeOps from "../../data/coordination/internal/modeOps.ts"
 import type { Range } from "../../core/commits/Commit.ts"
-import { type Key, type Part, prefixEnd, type Stamp } from "../../core/keys/Key.ts"
-import { decodePart } from "../../core/keys/KeyDecode.ts"
+import { type Key, type Part, prefixEnd } from "../../core/keys/Key.ts"
+import { type Position, positionOf } from "../../core/locks/LockCells.ts"
 import * as Cells from "../../core/sessions/SessionCells.ts"
 import * as lockOps from "../../data/locks/internal/lockOps.ts"
 import { checkAction } from "../../data/sessions/cleanup.ts"
@@ -88,7 +88,7 @@ export const holders = (
     return found.length < wanted.size ? holdersIn(Cells.rangeOf(Cells.prefixes.cleanup, undefined)) : found
   })
 
-export interface LockRequest {
+export interface LockRequest extends Position {
   /**
    * Whether `tree` names a tree of locks. Otherwise `tree` is the text `semaphore` or `lock with modes`, and `path` has
    * the name of that semaphore or lock.
@@ -100,8 +100,6 @@ export interface LockRequest {
   readonly owner: string
   readonly session: string
   readonly state: "holds" | "waits"
-  /** The version of the commit that has made the request. A smaller one is earlier in the queue. */
-  readonly stamp: number
   /** When it was made, by the clock of its process. */
   readonly since: number | undefined
 }
@@ -120,8 +118,7 @@ export const lockRequests: Effect.Effect<ReadonlyArray<LockRequest>, StoreError,
       owner,
       session: sid,
       state: granted ? "holds" : "waits",
-      // The last part of a request's key is a stamp.
-      stamp: (decodePart(stamp, 0).part as Stamp).version,
+      ...positionOf(stamp),
       since
     }))
   ]

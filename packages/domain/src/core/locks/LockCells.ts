@@ -7,13 +7,13 @@
  * | ticket | `(null, "lock", tree, node, mode, stamp)` | the session |
  * | cleanup action | `(null, "session", null, sid, "lock", stamp)` | tree, nodes with modes, and what the caller holds |
  *
- * A request is one commit. It writes the cleanup action and one ticket per node with the same stamp, the version of the
- * commit. Every transaction under the lock reads the action, so it can't commit once the lock is gone. The action
+ * A request writes the cleanup action and one ticket per node with the same stamp: the version of its commit, and its
+ * index there. Every transaction under the lock reads the action, so it can't commit once the lock is gone. The action
  * releases the lock when its session ends (`SessionCells.ts`).
  */
 import type { Range } from "../commits/Commit.ts"
 import type { Version } from "../commits/Version.ts"
-import { type Key, prefixEnd } from "../keys/Key.ts"
+import { type Key, prefixEnd, type Stamp } from "../keys/Key.ts"
 import { encodePart, stampLength } from "../keys/KeyCodec.ts"
 import { decodePart } from "../keys/KeyDecode.ts"
 import { conflictingModeRuns, type Mode, modes, type NodeMode } from "./LockRules.ts"
@@ -99,6 +99,22 @@ export const stampOf = (actionKey: Key): Key => actionKey.slice(-stampLength)
 
 /** Returns the version of the commit that has made a request. */
 export const versionOf = (stamp: Key): Version => (decodePart(stamp, 0).part as { readonly version: Version }).version
+
+/** The position of a request, as lists show it. */
+export interface Position {
+  /** The version of the commit that has made the request. A smaller one is earlier in the queue. */
+  readonly stamp: Version
+  /** The order of the requests that share that commit. */
+  readonly index: number
+}
+
+export const positionOf = (stamp: Key): Position => {
+  // The cast is right, because the key has one part, a stamp.
+  const { index, version } = decodePart(stamp, 0).part as Stamp
+  return { stamp: version, index }
+}
+
+export const comparePositions = (a: Position, b: Position): number => a.stamp - b.stamp || a.index - b.index
 
 /** Keys of a request's tickets without their stamp. */
 export const ticketPrefixesOf = (tree: Key, nodes: ReadonlyArray<NodeMode>): ReadonlyArray<Key> =>

@@ -235,7 +235,7 @@ export interface LockStatus {
   readonly owner: string
   /** Whether the request has been granted or is still queued. */
   readonly state: "holds" | "waits"
-  /** Position in the queue. Smaller is earlier. */
+  /** Position in the queue. Smaller is earlier. Requests of one batch may have the same, and are listed in order. */
   readonly stamp: number
 }
 

@@ -160,7 +160,7 @@ const free = Command.make(
         return yield* refuse(
           `This ends the session of ${holders.map(({ owner }) => owner).join(" and ")}. A session loses all its locks, and its jobs start again. Nothing was done. To continue, add --yes.`
         )
-      return yield* Effect.filter(holders, ({ session, stamp }) => endSession(administrator, session!, stamp))
+      return yield* Effect.filter(holders, (each) => endSession(administrator, each.session!, each))
     })
     const ended = yield* onStore(options, endHolders)
     if (ended.length === 0)

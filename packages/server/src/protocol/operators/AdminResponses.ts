@@ -485,6 +485,8 @@ export const LockRequest = Struct({
   state: Literals(["holds", "waits"]),
   /** Position in the queue. Smaller is earlier. */
   stamp: Num,
+  /** The order of the requests with the same stamp. */
+  index: Num,
   /** When its process asked for it. */
   sinceMillis: optional(Num)
 })

@@ -256,10 +256,14 @@ export class AdminRpcs extends RpcGroup.make(
   rpcWithoutPayload("Admin.locks", Responses.Locks),
   rpcWithoutPayload("Admin.clients", Responses.Clients),
   /**
-   * For administrators: ends a session, and releases all that it holds. With `stamp`, only if it still holds the lock of
-   * that request. Returns whether it has ended the session.
+   * For administrators: ends a session, and releases all that it holds. With `stamp` and `index`, only if it still holds
+   * the lock of that request. Returns whether it has ended the session.
    */
-  rpcWithPayload("Admin.endSession", { session: Schema.String, stamp: Schema.optional(Schema.Number) }, Schema.Boolean),
+  rpcWithPayload(
+    "Admin.endSession",
+    { session: Schema.String, stamp: Schema.optional(Schema.Number), index: Schema.optional(Schema.Number) },
+    Schema.Boolean
+  ),
 
   /** For administrators: the states of the last 5 minutes that are newer than `afterMillis`, oldest first. */
   rpcWithPayload("Admin.history", { afterMillis: Schema.Number }, Schema.Array(Overview)),

@@ -5,6 +5,8 @@ import { Lock, Store } from "@weft/domain"
 import type { CommitRequest } from "@weft/domain/core/commits/Commit"
 import { lockName } from "@weft/domain/core/reports/Stats"
 import { limitExceeded } from "@weft/domain/internal/errors"
+import { endSession, lockRequests } from "../../../src/admin/processes.ts"
+import { administrator } from "../../../src/admin/Viewer.ts"
 import * as Collections from "../../../src/Collections.ts"
 import * as Permissions from "../../../src/Permissions.ts"
 import { tokenOf } from "../../client/simulation/Cluster.ts"
@@ -95,6 +97,15 @@ it("requests of one batch that conflict are granted in their order, with rising 
     expect(tokens[1]).toBeGreaterThan(tokens[0]!)
   }))
 
+it("requests of one batch that conflict are queued promptly, for a path that the cache does not know", () =>
+  withClient(function* ({ local, seen, start }) {
+    yield* start(together(() => locks.write("/own/new").withLock(Effect.never)))
+    yield* Effect.sleep(100)
+    const status = yield* local(api.locks.status)
+    expect(status.filter(({ mode }) => mode === "X")).toHaveLength(all.length)
+    expect(seen.commits[0]!.writes).toHaveLength(6 * all.length)
+  }))
+
 it("a request for a lock that is taken waits in the queue, and its commit does not depend on the holder", () =>
   withClient(function* ({ holdElsewhere, seen, start, tickets }) {
     const release = yield* holdElsewhere("/own/7")
@@ -163,4 +174,26 @@ it("if the store refuses the shared commit, each request has its own", () =>
     seen.before = Effect.fail(limitExceeded("too long", { limit: "requestBytes", max: 1, actual: 2 }))
     yield* use(together((n) => briefly(`/own/${n}`)))
     expect([yield* tickets, seen.commits.length > all.length]).toEqual([[], true])
+  }))
+
+it("status and the operator's list show the requests of one commit in their order", () =>
+  withClient(function* ({ local, start }) {
+    const request = (n: number) => locks.request({ [n % 2 === 0 ? "read" : "write"]: ["/own"] }, { owner: `${n}` })
+    yield* start(together((n) => request(n).withLock(Effect.never)))
+    yield* Effect.sleep(100)
+    const status = (yield* local(api.locks.status)).filter(({ path }) => path.length > 0)
+    for (const listed of [status, yield* local(lockRequests(administrator))])
+      expect(listed.map(({ owner }) => Number(owner))).toEqual(all)
+  }))
+
+it("an operator does not end a session that has released the lock, and holds another of the same commit", () =>
+  withClient(function* ({ local, start }) {
+    yield* start(together((n) => locks.write("/own").withLock(n === 0 ? Effect.sleep(200) : Effect.never)))
+    const holder = Effect.map(local(lockRequests(administrator)), (found) =>
+      found.find(({ state }) => state === "holds")!
+    )
+    const [first, second] = [yield* Effect.delay(holder, 100), yield* Effect.delay(holder, 200)]
+    expect(second.stamp).toBe(first.stamp)
+    expect(yield* local(endSession(administrator, first.session!, first))).toBe(false)
+    expect(yield* local(endSession(administrator, second.session!, second))).toBe(true)
   }))

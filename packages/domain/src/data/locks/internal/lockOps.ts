@@ -379,8 +379,12 @@ const statusOf = (tx: TxView, tree: Key, all: ReadonlyArray<Ticket>) => {
         state: request === undefined || isBlocked(request) ? "waits" : "holds"
       })
     }
-    const version = Cells.versionOf(stamp)
-    return { path: KeyDecode.decode(node), mode: Rules.modeNames[mode], ...known.get(stamp)!, stamp: version }
+    return {
+      path: KeyDecode.decode(node),
+      mode: Rules.modeNames[mode],
+      ...known.get(stamp)!,
+      ...Cells.positionOf(stamp)
+    }
   })
 }
 
