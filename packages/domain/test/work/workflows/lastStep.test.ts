@@ -1,9 +1,8 @@
 /** Tests that postponing the commit of a step's outcome (`RunStorage.ts`) loses nothing. The helpers are in `laws.ts`. */
 import { assert, describe } from "@effect/vitest"
 import { Effect, Latch, Option } from "effect"
-import { DurableDeferred, Workflow } from "effect/workflow"
-import * as Tx from "../../../src/stm/Tx.ts"
-import { Executions } from "../../../src/work/workflows/stored/Executions.ts"
+import { DurableDeferred } from "effect/workflow"
+import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
 import { executions, promiseOf, scenario, step, transactional } from "../../support/workflows/support.ts"
 import { inOrder, law, wait3s, type WorkflowCode } from "./laws.ts"
 
@@ -20,34 +19,30 @@ law("the last step commits with the result", function* ({ does }) {
 
 describe("a step is stored before", () => {
   const first = step("first", Effect.void)
-  const programs: Record<string, (look: WorkflowCode) => WorkflowCode> = {
-    "the next step": (look) => inOrder(first, step("next", look)),
-    "a transactional step": (look) => inOrder(first, transactional("next", look)),
-    "the step around it continues": (look) => step("outer", inOrder(first, look)),
-    "the next compensation": (look) =>
-      inOrder(
-        Workflow.withCompensation(Effect.void, () => Effect.orDie(step("next", look))),
-        Workflow.withCompensation(Effect.void, () => Effect.orDie(first)),
-        Effect.fail("no")
-      )
+  /** Cancels the job of its own run, so that no outcome can be stored. */
+  const doomed = step(
+    "doomed",
+    Effect.flatMap(WorkflowInstance, (it) => executions.queue("Law").cancel(it.executionId))
+  )
+  const programs: Record<string, (work: WorkflowCode) => WorkflowCode> = {
+    "the next step": (work) => inOrder(doomed, step("next", work)),
+    "a transactional step": (work) => inOrder(doomed, transactional("next", work)),
+    "the step around it continues": (work) => step("outer", inOrder(doomed, work))
   }
   for (const [what, program] of Object.entries(programs))
-    law(what, function* ({ log }) {
-      const look: WorkflowCode = Effect.map(
-        Effect.suspend(() => Tx.outside(executions.entry(["Law", app.id], "step", "first/1"))),
-        (entry) => log.push(entry ? "stored" : "missing")
-      )
-      const app = yield* scenario(() => program(look))
-      yield* Effect.all([app.work, Effect.exit(app.result)])
-      assert.deepStrictEqual(log, ["stored"])
+    law(what, function* ({ log, note }) {
+      const app = yield* scenario(() => program(note("work")))
+      yield* Effect.all([app.work, app.start, wait3s])
+      assert.deepStrictEqual([(yield* app.job)!.state, log], ["cancelled", []])
     })
 
   law("a start in another engine", function* () {
     const other = yield* scenario(() => Effect.void, { name: "other" })
-    const app = yield* scenario(() => inOrder(first, other.start))
-    yield* Effect.all([app.work, app.result])
-    const start = yield* new Executions("other").journal.getVersioned(["Law", other.id, "start", ""])
-    assert.isBelow(yield* versionOfStep(app.id, "first"), Option.getOrThrow(start).version)
+    // After a few new keys, a start commits without a read.
+    for (const key of "bcdefg") yield* other.call(other.workflow.execute({ key }, { discard: true }))
+    const app = yield* scenario(() => inOrder(doomed, other.start))
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.deepStrictEqual([(yield* app.job)!.state, yield* other.state], ["cancelled", "none"])
   })
 
   law("a signal to another execution", function* () {
@@ -96,8 +91,9 @@ law("a wait in memory after a step does not delay its commit", function* ({ does
   assert.isDefined(yield* executions.entry(["Law", app.id], "step", "pay/1"))
 })
 
-law("a function that fails after its last step sees an interrupt during that step", function* () {
-  const app = yield* scenario(() => inOrder(step("pay", Effect.sleep(500)), Effect.fail("no")), { halts: true })
+law("a function that fails after its last step sees an interrupt during that step", function* ({ log, note }) {
+  const body = inOrder(note("runs"), step("pay", Effect.sleep(500)), Effect.fail("no"))
+  const app = yield* scenario(() => body, { halts: true })
   yield* inOrder(app.work, app.start, Effect.sleep(100), app.interrupt, wait3s)
-  assert.strictEqual(yield* app.state, "ended")
+  assert.deepStrictEqual([yield* app.state, log], ["ended", ["runs"]])
 })

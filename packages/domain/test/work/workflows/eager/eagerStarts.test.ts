@@ -42,7 +42,7 @@ const makeWorld = Effect.fnUntraced(function* () {
     open: (body: (payload: Payload) => WorkflowCode, options?: NodeOptions) => openNode(server, body, options),
     /** Opens a node whose next start is eager, and guesses. By default, an execution logs its key. */
     openWarm: Effect.fnUntraced(function* (
-      body = ({ key }: Payload): WorkflowCode => logged(key),
+      body: (payload: Payload) => WorkflowCode = ({ key }) => logged(key),
       options?: NodeOptions
     ) {
       const node = yield* openNode(server, body, options)
