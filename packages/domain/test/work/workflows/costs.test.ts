@@ -113,8 +113,8 @@ it("each part of an execution has a fixed cost", async () => {
     a start and an end             2        2      0     12    544       7
     with three steps               4        4      0     18    909      16
     a further step                 1        1      0      2    120       2
-    a signal                       4        2      4      6    348      12
-    a child                       10        4     10     25   1689      36
+    a signal                       4        2      3      6    348       8
+    a child                       10        4      7     25   1689      21
     "
   `)
 })

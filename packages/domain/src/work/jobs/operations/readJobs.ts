@@ -2,10 +2,12 @@
 import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import { wholeNumber } from "../../../backend/input/numbers.ts"
+import type { StoreError } from "../../../backend/StoreError.ts"
 import { successor } from "../../../core/keys/Key.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { Store } from "../../../stm/store/Store.ts"
 import { attemptsOf, listPositionOf } from "../stored/JobCells.ts"
-import type { StoredJob } from "../stored/JobKeys.ts"
+import { isWaitingOrActive, type StoredJob } from "../stored/JobKeys.ts"
 import { invalidJobInput } from "../stored/newJob.ts"
 import { copy, decodeProgress } from "../stored/outputs/outputCodec.ts"
 import { optionOf, type Outputs } from "../stored/outputs/Outputs.ts"
@@ -61,6 +63,19 @@ export const getJob = <A, B>(queue: JobQueue<A>, results: Outputs<B> | undefined
     // If a second job with this id waits to run after the first, the caller gets that newer one.
     return Option.some(toJob(queue, results, tx, queue.cells.nextOf(tx, first) ?? first))
   })
+
+/** Whether a job waits or is active. Unlike `getJob`, this reads one small cell, and no range. */
+export const isUnderWay = <A>({ base, cells, ids }: JobQueue<A>, id: string) =>
+  base.operation("get", (tx): boolean => {
+    // Encoding the id validates it.
+    ids.encodeOwn(cells.jobs, id)
+    const state = cells.locatedState(tx, id)
+    return state !== undefined && isWaitingOrActive(state)
+  })
+
+/** Reaches `isUnderWay` from a public handle, whose type hides it. It knows only jobs that were added with an id. */
+export const isUnderWayIn = (handle: object, id: string): Effect.Effect<boolean, StoreError, Store> =>
+  (handle as { readonly isUnderWay: (id: string) => Effect.Effect<boolean, StoreError, Store> }).isUnderWay(id)
 
 export const listJobs = <A, B>(
   queue: JobQueue<A>,

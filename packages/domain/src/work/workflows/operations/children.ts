@@ -40,7 +40,8 @@ const startOwned = Effect.fnUntraced(function* (
 ) {
   const [name, at] = [childSignal(child), yield* now]
   const started = shared.executions.startChild(child, payload, ref, journal.get("owned", name)?.value, !outlives)
-  const [value] = yield* Effect.all([started, storage.prefetch("owned", name)], together)
+  const isGuessed = !journal.has("owned", name) && (yield* shared.executions.assumeNo(ref, "owned", name))
+  const [value] = yield* Effect.all([started, storage.prefetch("owned", name)], isGuessed ? {} : together)
   yield* storage.record("owned", name, {
     at,
     value: { state: "running", child, ...(outlives !== undefined && { outlives }) }
