@@ -7,7 +7,9 @@ import * as Schema from "effect/Schema"
 import * as SchemaGetter from "effect/SchemaGetter"
 import { describe, expect, it } from "vitest"
 import * as MemoryBackend from "../../src/backend/MemoryBackend.ts"
+import { jsonValue } from "../../src/core/values/JsonValue.ts"
 import { DJobs, Store, Tx } from "../../src/index.ts"
+import type { TxView } from "../../src/stm/kernel/TxView.ts"
 import * as Operation from "../../src/stm/operations/Operation.ts"
 import { Sim } from "../../testing/Sim.ts"
 import * as FarStore from "../support/FarStore.ts"
@@ -68,4 +70,30 @@ it("tx.nextIndex returns the same index when an operation runs again after a fet
     return index
   })
   expect(await onRemoteStore(indexBeforeFetch)).toBe(0)
+})
+
+describe("an operation that appends before a fetch", () => {
+  const log = { start: "log", end: "loh", limit: 1 }
+  const append = (tx: TxView) => tx.append(log.start, tx.nextIndex(), "", jsonValue({}))
+
+  it("gets the same key in each run, so it may read on from that key", async () => {
+    const readOwn = Operation.make(Store, "readOwn", (tx) => {
+      const key = append(tx)
+      return [tx.range({ ...log, start: key, limit: 2 }).length, tx.nextIndex()]
+    })
+    expect(await onRemoteStore(readOwn)).toEqual([1, 1])
+  })
+
+  it("and does not append when it runs again, still sees what a concurrent branch appends under that key", async () => {
+    let key: string | undefined
+    const once = Operation.make(Store, "once", (tx) => {
+      key ??= append(tx)
+      tx.get("absent")
+    })
+    const read = Operation.make(Store, "read", (tx) => tx.get(key!))
+    const branch = Tx.transact(Effect.andThen(once, Effect.delay(read, 10)))
+    const other = Effect.delay(Operation.make(Store, "append", append), 5)
+    const [found, otherKey] = await onRemoteStore(Tx.transact(Effect.all([branch, other], { concurrency: 2 })))
+    expect([otherKey, found !== undefined]).toEqual([key, true])
+  })
 })

@@ -425,6 +425,17 @@ export class Journal {
     this.taken = this.takenBeforeOperation
   }
 
+  /**
+   * After a `rollback`, frees the append indexes above `last`, so that the operation gets the same keys when it runs
+   * again. It may have fetched a range that begins at such a key, and would otherwise fetch another in each run.
+   */
+  freeIndexesAbove(last: number): void {
+    if (this.lastAppendIndex <= last) return
+    for (const entry of this.entries) if ((entry.appendedKey?.index ?? -1) > last) entry.appendedKey = undefined
+    this.lastAppendIndex = last
+    if (this.firstAppendIndex > last) this.firstAppendIndex = noAppendIndex
+  }
+
   // Merging and output -----------------------------------------------------------------------------------------------
 
   /**

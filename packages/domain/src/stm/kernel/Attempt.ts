@@ -261,8 +261,10 @@ export class Attempt implements TxView, TransactionHandle {
     if (refused !== undefined) return refused
     const { nextFreeIndex } = this
     this.draws = earlierDraws
+    let lastIndex = maxAppendIndex
     try {
       this.begin()
+      lastIndex = this.journal.lastAppendIndex
       const { changeCount } = this.journal
       const value = operation(this)
       if (this.journal.changeCount !== changeCount) {
@@ -286,6 +288,7 @@ export class Attempt implements TxView, TransactionHandle {
       this.rollback(thrown === suspend)
       if (thrown === suspend) {
         this.nextFreeIndex = nextFreeIndex
+        this.journal.freeIndexesAbove(lastIndex)
         if (opening !== undefined) this.snapshot.expect(opening.fenceKey)
         return this.performAfterSuspension(operation, fiber, opening)
       }
