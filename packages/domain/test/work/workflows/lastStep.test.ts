@@ -3,6 +3,7 @@ import { assert, describe } from "@effect/vitest"
 import { Effect, Latch, Option } from "effect"
 import { DurableDeferred } from "effect/workflow"
 import { WorkflowInstance } from "effect/workflow/WorkflowEngine"
+import { Executions } from "../../../src/work/workflows/stored/Executions.ts"
 import { executions, promiseOf, scenario, step, transactional } from "../../support/workflows/support.ts"
 import { inOrder, law, wait3s, type WorkflowCode } from "./laws.ts"
 
@@ -42,7 +43,17 @@ describe("a step is stored before", () => {
     for (const key of "bcdefg") yield* other.call(other.workflow.execute({ key }, { discard: true }))
     const app = yield* scenario(() => inOrder(doomed, other.start))
     yield* Effect.all([app.work, app.start, wait3s])
-    assert.deepStrictEqual([(yield* app.job)!.state, yield* other.state], ["cancelled", "none"])
+    assert.deepStrictEqual(
+      [(yield* app.job)!.state, yield* new Executions("other").entry(["Law", other.id], "start")],
+      ["cancelled", undefined]
+    )
+  })
+
+  law("a start in a cleanup, after the commit has failed", function* () {
+    const other = yield* scenario(() => Effect.void, { name: "other" })
+    const app = yield* scenario(() => inOrder(doomed, Effect.ensuring(Effect.never, Effect.orDie(other.start))))
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.isUndefined(yield* new Executions("other").entry(["Law", other.id], "start"))
   })
 
   law("a signal to another execution", function* () {
@@ -97,3 +108,13 @@ law("a function that fails after its last step sees an interrupt during that ste
   yield* inOrder(app.work, app.start, Effect.sleep(100), app.interrupt, wait3s)
   assert.deepStrictEqual([yield* app.state, log], ["ended", ["runs"]])
 })
+
+law(
+  "the function does not get an outcome that is too large to store",
+  function* ({ log, note }) {
+    const app = yield* scenario(() => inOrder(step("large", Effect.succeed("x".repeat(20_000))), note("received")))
+    yield* Effect.all([app.work, app.start, wait3s])
+    assert.deepStrictEqual([yield* app.state, log], ["failed", []])
+  },
+  { valueBytes: 16_384 }
+)

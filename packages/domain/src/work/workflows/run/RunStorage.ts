@@ -42,11 +42,10 @@ interface Run extends RunState {
   pauseUnstorable(name: string, why: string): void
 }
 
-/** The outcome of a step whose commit is postponed. `stored` is interrupted if that commit fails. */
+/** The outcome of a step whose commit is postponed. */
 interface Postponed {
   readonly change: Change
   readonly wait: Wait
-  readonly stored: Deferred.Deferred<void>
 }
 
 /** The maximum number of journal changes, starts and stops of children in one commit. */
@@ -62,6 +61,8 @@ export class RunStorage {
   private hasCheckpointed = false
   private announcedSleep: Sleep | undefined
   private postponed: Postponed | undefined
+  /** Done when the latest postponed outcome is stored, and interrupted if it can't be. */
+  private stored: Deferred.Deferred<void> | undefined
   /**
    * What the run knows of its inbox:
    * - `read`: the run has read the inbox, and has not waited or committed since.
@@ -278,7 +279,8 @@ export class RunStorage {
     const isAlone = wait !== undefined && wait.coroutine.step === undefined && !hasRivals && state._tag === "running"
     const change = isAlone && this.fitsAnyCommit ? journal.onlyChange : undefined
     if (change?.kind !== "step" || change.entry === undefined) return this.save()
-    this.postponed = { change: journal.postpone(change), wait: wait!, stored: Deferred.makeUnsafe() }
+    this.postponed = { change: journal.postpone(change), wait: wait! }
+    this.stored = Deferred.makeUnsafe()
     return Effect.void
   }
 
@@ -289,13 +291,12 @@ export class RunStorage {
 
   /** Waits until the run has stored all outcomes that the function has received. */
   get untilCaughtUp(): Effect.Effect<void> {
-    return this.postponed === undefined ? Effect.void : Deferred.await(this.postponed.stored)
+    return this.stored === undefined ? Effect.void : Deferred.await(this.stored)
   }
 
   private endPostponement(how: Effect.Effect<void>): void {
-    const { postponed } = this
     this.postponed = undefined
-    if (postponed !== undefined) Deferred.doneUnsafe(postponed.stored, how)
+    Deferred.doneUnsafe(this.stored!, how)
   }
 
   /** Stores the postponed outcome, and none of the later changes, which may be the work of a broken deploy. */
