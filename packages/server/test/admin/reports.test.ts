@@ -19,7 +19,7 @@ import {
 } from "effect"
 import { SocketServer } from "effect/socket/SocketServer"
 import { TestClock } from "effect/testing"
-import { Activity, DurableClock, Workflow } from "effect/workflow"
+import { Activity, DurableClock, DurableDeferred, Workflow } from "effect/workflow"
 import { DJobs, DMap, Sessions, Store, Tx } from "@weft/domain"
 import { Backend } from "@weft/domain/Backend"
 import { StoreClock } from "@weft/domain/unstable"
@@ -263,6 +263,24 @@ it("a workflow that polls with in-memory sleeps is not a problem, but a step tha
       Effect.provideService(Sessions.Lease, "1 day")
     )
   )
+})
+
+it("a long wait for a signal is a problem if the others were so prompt that their runs stayed in memory", () => {
+  const Pay = Workflow.make("Pay", { payload: { id: Schema.String }, idempotencyKey: ({ id }) => id })
+  const Paid = DurableDeferred.make("paid")
+  const program = Effect.gen(function* () {
+    for (const id of "abcdefg") {
+      const executionId = yield* Pay.execute({ id }, { discard: true })
+      const token = DurableDeferred.tokenFromExecutionId(Paid, { workflow: Pay, executionId })
+      if (id !== "g") yield* Effect.delay(DurableDeferred.succeed(Paid, { token, value: undefined }), 200)
+    }
+    assert.match((yield* Effect.delay(problems, "5 minutes")).join(), /an execution has waited \dm for signal "paid"/)
+  })
+  const worker = Layer.provideMerge(
+    Pay.toLayer(() => DurableDeferred.await(Paid)),
+    WeftWorkflow.layer()
+  )
+  return new Sim().run(Effect.provide(program, Layer.provideMerge(worker, onMemory())))
 })
 
 it.effect("a lock is a problem if others have waited for a minute, shown only to users who may take it", () =>

@@ -106,6 +106,13 @@ const suspendFiber: Effect.Effect<never> = Effect.withFiber((fiber) =>
 export const asEngine = <A, E, R>(self: Effect.Effect<A, E, R>, { store }: Shared) =>
   Effect.provideService(Effect.provideService(self, InWorkflow, undefined), Store, store)
 
+/** Counts a wait that a signal, a child or data has ended, so that `weft problems` knows how long such waits take. */
+export const reportWait = ({ job, shared }: Pick<RunState, "job" | "shared">, millis: number): void => {
+  const tally = shared.store.engine.reporter?.tally("signal", job.queue)
+  tally?.call()
+  tally?.time(millis)
+}
+
 /** What the runs of one workflow share in a process. */
 export interface Worker {
   readonly shared: Shared

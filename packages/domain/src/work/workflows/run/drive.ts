@@ -27,7 +27,7 @@ import { awaitedLabels, unfinishedSteps } from "./decisions/waitStatus.ts"
 import { lacksCompensations, stallAt } from "./stalls.ts"
 import { isInCleanup } from "./UnclaimedWork.ts"
 import { hasFault, isCancelled, isPlainStep, type Wait } from "./Wait.ts"
-import { asEngine, type WorkflowRun } from "./WorkflowRun.ts"
+import { asEngine, reportWait, type WorkflowRun } from "./WorkflowRun.ts"
 
 type Action = Effect.Effect<unknown, unknown, Store | Scope.Scope>
 
@@ -195,8 +195,10 @@ const keep = (run: WorkflowRun, fiber: AnyFiber, untilMillis: number): Action =>
     run.slot.keep(change, () => run.changed()),
     (mayGoOn) => {
       run.hasSlot = mayGoOn
+      if (storage.inbox !== "hasNews") return
+      if (mayGoOn) reportWait(run, Math.max(0, run.shared.store.engine.nowMillis() - run.lastEventMillis))
       // The news stays in the inbox, as it would for a suspended execution. The suspension finds it there.
-      if (!mayGoOn && storage.inbox === "hasNews") storage.inbox = "read"
+      else storage.inbox = "read"
     }
   )
 }
