@@ -2,6 +2,7 @@
 import { assert, describe, it } from "@effect/vitest"
 import { Context, Effect, Fiber, Latch, Layer, Logger, Schema, type Scope } from "effect"
 import { DurableDeferred } from "effect/workflow"
+import { unavailable } from "../../../../src/backend/errors.ts"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../../../src/data/sessions/Sessions.ts"
 import * as Operation from "../../../../src/stm/operations/Operation.ts"
@@ -127,6 +128,18 @@ describe("an eager run", () => {
   law("leaves its caller waiting if it suspends", function* ({ openWarm }) {
     const node = yield* openWarm(() => Effect.as(sleep("nap", 5_000), "done"))
     assert.deepStrictEqual([yield* node.execute("a"), node.eagerStarts], ["done", 1])
+  })
+
+  law("waits for the end of an outage that began in its last step", function* ({ log, logged, openWarm }) {
+    const begin = Effect.sync(() => log.push("run"))
+    const node = yield* openWarm(() => inOrder(begin, logged("last", 200)))
+    const result = yield* Effect.forkChild(node.execute("a"))
+    yield* soon
+    node.around = () => Effect.fail(unavailable("The store is down"))
+    yield* Effect.sleep(1_000)
+    node.around = (commit) => commit
+    yield* Fiber.join(result)
+    assert.deepStrictEqual([node.eagerStarts, log], [1, ["run", "last"]])
   })
 
   law("stores nothing after its lease is lost, and does not hold up its caller", function* ({ open, openWarm }) {
