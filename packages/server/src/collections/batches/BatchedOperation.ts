@@ -24,24 +24,18 @@ export const minInFlight = 4
  */
 const pauseLengths = { afterOne: 64, afterRefusal: 256, max: 16_384 }
 
-/**
- * A point read costs its client as much as its server. If a burst has several batches, each side works on one while the
- * other has the next, which makes it half again as fast. Other calls keep mostly the server busy, and gain nothing.
- */
-const maxPointReads = maxBatchCalls / 2
-
 /** The calls that may share a batch: the writes of a collection, or those of one other operation. */
 export class Lane {
   readonly tag: string
   /** Each key has at most one batch that is being filled. All writes of a member share one, so they are sent in order. */
   readonly key: string
   readonly isGroup: boolean
+  private readonly isPointRead: boolean
   inFlight = 0
   /** Whether its last batch was large. Those callers probably return together, when no call is in flight. */
   expectsBurst = false
   /** Fewer if the last results were long. Calls whose results don't fit must run again. */
-  maxCalls: number
-  private readonly fullSize: number
+  maxCalls = maxBatchCalls
   /** How many more calls are sent alone before batching resumes. */
   paused = 0
   /** How many of its batches were refused. */
@@ -53,7 +47,15 @@ export class Lane {
     this.tag = tag
     this.key = pipeline ?? tag
     this.isGroup = pipeline !== undefined
-    this.maxCalls = this.fullSize = isPointRead ? maxPointReads : maxBatchCalls
+    this.isPointRead = isPointRead
+  }
+
+  /**
+   * Whether a batch with this many calls is sent at once. A point read costs its client as much as its server. So an idle
+   * server gets half a batch, and each side then works on one while the other has the next.
+   */
+  isFull(calls: number): boolean {
+    return calls >= this.maxCalls || (this.isPointRead && this.inFlight === 0 && calls >= maxBatchCalls / 2)
   }
 
   pauseAfterOne(): void {
@@ -69,7 +71,7 @@ export class Lane {
     const present = results.filter((text) => text !== absent)
     const length = present.reduce((sum, text) => sum + text.length, 0)
     if (length > 0)
-      this.maxCalls = Math.min(this.fullSize, 2 + Math.floor((present.length * maxBatchLength) / 2 / length))
+      this.maxCalls = Math.min(maxBatchCalls, 2 + Math.floor((present.length * maxBatchLength) / 2 / length))
     if (results.length === calls) this.noteOutcome(4 * present.length >= 3 * calls)
   }
 

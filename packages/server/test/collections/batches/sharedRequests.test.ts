@@ -234,7 +234,7 @@ it.each<[string, (n: number) => Work]>([
 
 it.each<[string, (n: number) => Work, number]>([
   ["pages", (n) => remote.map.entries({ from: n, limit: 2 }), 1],
-  ["point reads, up to 32 at a time,", (n) => remote.map.get(n), 2],
+  ["point reads, of which an idle server gets the first 32 early,", (n) => remote.map.get(n), 2],
   ["queries", (n) => remote.look({ n, extra: 0 }), 1],
   ["reads of tuples that are there", () => remote.space.read([any]), 1],
   ["locks and their releases", (n) => Effect.delay(remote.locks.write(`/${n}`).withLock(Effect.void), 50), 2]
