@@ -73,7 +73,7 @@ const groupsOf = (
 const thenRest =
   (first: Run, rest: Run): Run =>
   (payload, request, authorize) =>
-    Effect.flatMap(first(payload, request, authorize), (results: ReadonlyArray<string>) => {
+    Effect.flatMap(first(payload, request, authorize), (results: ReadonlyArray<string>): AnyEffect => {
       const calls = payload.calls.map((text, i) => (results[i] === absent ? text : absent))
       if (sizeOf({ calls }) === 0) return Effect.succeed(results)
       return Effect.map(rest({ ...payload, calls }, request, authorize), (others: ReadonlyArray<string>) =>

@@ -128,7 +128,7 @@ it("after a conflict, the requests queue without reading tickets, and only the f
 
 it("a request that does not wait is not queued for a lock that is taken", () =>
   withClient(function* ({ holdElsewhere, seen, use }) {
-    yield* holdElsewhere("/own/7")
+    yield* Effect.asVoid(holdElsewhere("/own/7"))
     const found = yield* use(together((n) => locks.write(`/own/${n}`).withLockIfFree(Effect.succeed(n))))
     expect(Array.getSomes(found)).toEqual(all.filter((n) => n !== 7))
     // Each has a cleanup action, a record and three tickets, and deletes the record before it.
