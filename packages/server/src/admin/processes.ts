@@ -5,7 +5,6 @@
  */
 import * as Effect from "effect/Effect"
 import { electionTree, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
-import { comparePositions } from "@weft/domain/core/locks/LockCells"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
 import { type CleanupAction, clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
 import { endSession as end, InspectProcesses } from "@weft/domain/internal"
@@ -42,7 +41,7 @@ export const lockRequests = (viewer: Viewer): Read<ReadonlyArray<LockRequest>> =
         // A user of the raw store may have stored any value here.
         sinceMillis: Number.isFinite(since) ? since : undefined
       }))
-      .sort((a, b) => compare(a.tree, b.tree) || compare(a.path, b.path) || comparePositions(a, b))
+      .sort((a, b) => compare(a.tree, b.tree) || compare(a.path, b.path) || InspectProcesses.comparePositions(a, b))
   )
 
 const compare = (a: string, b: string): number => (a < b ? -1 : Number(a > b))

@@ -88,6 +88,8 @@ export const holders = (
     return found.length < wanted.size ? holdersIn(Cells.rangeOf(Cells.prefixes.cleanup, undefined)) : found
   })
 
+export { comparePositions } from "../../core/locks/LockCells.ts"
+
 export interface LockRequest extends Position {
   /**
    * Whether `tree` names a tree of locks. Otherwise `tree` is the text `semaphore` or `lock with modes`, and `path` has
