@@ -4,10 +4,10 @@
  */
 import * as Effect from "effect/Effect"
 import { useEffect, useState } from "preact/hooks"
-import type { BulkProgress } from "../src/protocol/operators/AdminResponses.ts"
+import type { BulkCount, BulkProgress, Moment } from "../src/protocol/operators/AdminResponses.ts"
 import { type Call, usePoll } from "./client.ts"
 import { count } from "./format.ts"
-import { Action, type ActionProps, type Message, unchanged } from "./parts.tsx"
+import { Action, type ButtonProps, type Deed, type Message, unchanged } from "./parts.tsx"
 
 interface Run {
   readonly bulkId: string
@@ -31,16 +31,22 @@ const update = (change: (runs: ReadonlyArray<Run>) => ReadonlyArray<Run>): void 
 
 const forget = (bulkId: string): void => update((runs) => runs.filter((each) => each.bulkId !== bulkId))
 
-interface BulkActionProps extends Omit<ActionProps<number>, "run"> {
+interface BulkActionProps extends ButtonProps {
+  readonly target: unknown
+  /** Runs at the click, so that the question has the exact number, however long the list is. */
+  readonly count: Call<Pick<BulkCount, "count"> & { readonly seenAt: Moment | undefined }>
   /** Names the action and its collection. */
-  readonly title: string
-  readonly run: (bulkId: string) => Call<number>
-  /** Why the action may have changed nothing. Then `done` is not asked. */
+  readonly title: (counted: number) => string
+  readonly confirm: (counted: number) => string
+  readonly run: (bulk: { readonly bulkId: string; readonly seenAt: Moment | undefined }) => Call<number>
+  readonly done: (changed: number, counted: number) => string | Message
+  /** Why there may be nothing to change. Then `done` is not asked. */
   readonly ifNone: string
 }
 
-export const BulkAction = ({ done, ifNone, run, title, ...props }: BulkActionProps) => {
-  const tracked: Call<number> = (admin) => {
+const tracked =
+  (title: string, run: (bulkId: string) => Call<number>): Call<number> =>
+  (admin) => {
     // `randomUUID` needs HTTPS.
     const bulkId = crypto.getRandomValues(new Uint32Array(4)).join("-")
     awaited.add(bulkId)
@@ -50,7 +56,18 @@ export const BulkAction = ({ done, ifNone, run, title, ...props }: BulkActionPro
       Effect.ensuring(Effect.sync(() => awaited.delete(bulkId)))
     )
   }
-  return <Action {...props} run={tracked} done={(n) => (n === 0 ? unchanged(ifNone) : done(n))} />
+
+export const BulkAction = ({ confirm, done, ifNone, run, title, ...props }: BulkActionProps) => {
+  const deedOf = (counted: number, seenAt: Moment | undefined): Deed<number> => ({
+    confirm: confirm(counted),
+    run: tracked(title(counted), (bulkId) => run({ bulkId, seenAt })),
+    done: (n) => (n === 0 ? unchanged(ifNone) : done(n, counted))
+  })
+  const counting: Call<Deed<number> | Message> = (admin) =>
+    Effect.map(props.count(admin), (found) =>
+      found.count === 0 ? unchanged(ifNone) : deedOf(found.count, found.seenAt)
+    )
+  return <Action {...props} count={counting} />
 }
 
 /** Without `progress`, the server does not know the action, or does not respond. */

@@ -1,19 +1,19 @@
 /** The view "Data" of the dashboard. It lists the store's collections, and shows the contents of one as a table. */
 import * as Effect from "effect/Effect"
-import type { Collection, Section, Row, Rows, Status } from "../src/protocol/operators/AdminResponses.ts"
+import type { Collection, Section, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkAction } from "./Bulk.tsx"
 import { usePoll } from "./client.ts"
+import { DeadLetters } from "./DeadLetters.tsx"
 import { EntryPanel } from "./EntryPanel.tsx"
 import { count, some } from "./format.ts"
 import { isSystem } from "./lists.ts"
 import { MapEntries } from "./MapEntries.tsx"
 import { Named } from "./Named.tsx"
-import { Alert, Card, type Column, Empty, Heading, Table, Tabs } from "./parts.tsx"
+import { Alert, Card, Empty, Heading, Table, Tabs } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
-import { RowButtons, RowPanel } from "./RowPanel.tsx"
-import { RowPages } from "./rows.tsx"
+import { RowPanel, RowTable } from "./RowPanel.tsx"
 import { useValues, Values } from "./secrets.tsx"
-import { markedColumnsOf, OneSubscription, Subscriptions } from "./Topic.tsx"
+import { Subscriptions } from "./Topic.tsx"
 
 /**
  * Of many collections, the status has only the names, and it counts only one page of a list. This asks for the rest of
@@ -98,6 +98,7 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
     isCurrent: each === section,
     count: sizeOf(each)
   }))
+  const mayWrite = sections.some(({ actions }) => actions.length > 0)
   const size =
     sections.length === 1 && kind !== "DCounter" && section?.count !== undefined
       ? ` · ${count(section.count)} ${section.name}`
@@ -105,16 +106,21 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
   return (
     <>
       <Heading title={name} note={kind + size} />
-      {kind === "DTopic" && section !== undefined && <Subscriptions collection={name} here={here} />}
+      {kind === "DTopic" && section !== undefined && (
+        <Subscriptions collection={name} here={here} mayWrite={mayWrite} />
+      )}
       <Card {...(kind === "DTopic" && { title: section?.name === "dead" ? "Dead letters" : "Newest messages" })}>
-        {sections.length > 1 && <Tabs tabs={tabs} />}
-        {kind === "DTopic" && params.search !== undefined && <OneSubscription here={here} />}
         {section === undefined ? (
           <Empty>{problem ?? "Loading…"}</Empty>
         ) : kind === "DMap" ? (
           <MapEntries collection={name} section={section} here={here} />
+        ) : section.name === "dead" ? (
+          <DeadLetters collection={name} section={section} isOfTopic={kind === "DTopic"} tabs={tabs} here={here} />
         ) : (
-          <Contents collection={name} section={section} here={here} />
+          <>
+            {sections.length > 1 && <Tabs tabs={tabs} />}
+            <Contents collection={name} section={section} here={here} />
+          </>
         )}
       </Card>
       {params.entry !== undefined && section !== undefined && kind !== "DMap" && (
@@ -133,18 +139,15 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
   )
 }
 
-const actionsOf = (collection: string, section: Section): ReadonlyArray<Column<Row>> => {
-  const cell = (row: Row) => <RowButtons collection={collection} section={section} row={row} />
-  return section.actions.length === 0 ? [] : [{ title: "", class: "number actions pinned", cell }]
-}
-
-const RetryDelayed = ({ collection, seenAt }: { readonly collection: string; readonly seenAt: Rows["seenAt"] }) => (
+const RetryDelayed = ({ collection }: { readonly collection: string }) => (
   <div class="toolbar">
     <BulkAction
       class="primary"
-      title={`End the backoffs of ${collection}`}
-      confirm={`End all backoffs of ${collection} now? What was offered with a delay keeps its time.`}
-      run={(bulkId) => (admin) => admin["Admin.retryDelayed"]({ collection, bulkId, seenAt })}
+      target={collection}
+      count={(admin) => admin["Admin.countBackoffs"]({ collection })}
+      title={() => `End the backoffs of ${collection}`}
+      confirm={(n) => `End ${some(n, "backoff")} of ${collection} now? What was offered with a delay keeps its time.`}
+      run={(bulk) => (admin) => admin["Admin.retryDelayed"]({ collection, ...bulk })}
       done={(n) => `Ended ${some(n, "backoff")}.`}
       ifNone="Those backoffs have ended meanwhile, or there were none."
     >
@@ -167,20 +170,11 @@ const Contents = ({ collection, here, section }: ContentsProps) => {
   )
   return (
     <Values result={result}>
-      {({ next, rows, seenAt, warning }) => (
+      {({ next, rows, warning }) => (
         <>
           <Alert tone="warn">{warning}</Alert>
-          {section.mayRetryDelayed === true && rows.length > 0 && (
-            <RetryDelayed collection={collection} seenAt={seenAt} />
-          )}
-          <Table
-            rows={rows}
-            columns={[...markedColumnsOf(rows), ...actionsOf(collection, section)]}
-            keyOf={({ id }) => id}
-            linkOf={({ id }) => link("data", { ...here, entry: id })}
-            empty="Nothing here."
-          />
-          <RowPages here={here} next={next} />
+          {section.mayRetryDelayed === true && rows.length > 0 && <RetryDelayed collection={collection} />}
+          <RowTable {...{ collection, here, next, rows, section }} empty="Nothing here." />
         </>
       )}
     </Values>

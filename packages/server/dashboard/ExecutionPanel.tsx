@@ -8,8 +8,9 @@ import type {
   Queue,
   Workflow
 } from "../src/protocol/operators/AdminResponses.ts"
-import { count, duration, quoted, relative, storeTime, summary, text, time } from "./format.ts"
+import { count, duration, quoted, relative, storeTime, text, time } from "./format.ts"
 import { Failures, Json, moment } from "./JobPanel.tsx"
+import { summary } from "./naming.ts"
 import { madeReady } from "./outcomes.ts"
 import {
   Action,

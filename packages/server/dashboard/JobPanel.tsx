@@ -8,9 +8,22 @@ import {
   type Queue
 } from "../src/protocol/operators/AdminResponses.ts"
 import { type Call } from "./client.ts"
-import { count, duration, indented, relative, time } from "./format.ts"
+import { count, duration, indented, quoted, relative, time } from "./format.ts"
+import { summary } from "./naming.ts"
 import { askedToStop, madeReady } from "./outcomes.ts"
-import { Action, Badge, Empty, Facts, type Message, Panel, Short, Table, type Tone, unchanged } from "./parts.tsx"
+import {
+  Action,
+  Badge,
+  Causes,
+  Empty,
+  Facts,
+  type Message,
+  Panel,
+  Short,
+  Table,
+  type Tone,
+  unchanged
+} from "./parts.tsx"
 import { useValues, Values } from "./secrets.tsx"
 import { link } from "./route.ts"
 
@@ -33,9 +46,9 @@ export const Json = ({ title, value }: { readonly title: string; readonly value:
   )
 
 /** `job` is the job after the action. */
-const outcomeOf = (queue: Queue, action: JobAction, job: JobDetail | null): string | Message => {
+const outcomeOf = (queue: Queue, action: JobAction, name: string, job: JobDetail | null): string | Message => {
   if (action !== "retry")
-    return job?.isCancelling ? askedToStop("the job") : action === "cancel" ? "Cancelled." : "Removed."
+    return job?.isCancelling ? askedToStop("the job") : `${action === "cancel" ? "Cancelled" : "Removed"} the ${name}.`
   if (job?.state === "blocked")
     return { tone: "warn", text: "The job is blocked: it waits for its group or its children." }
   return madeReady(queue, "The job is ready.", "It starts as soon as possible.")
@@ -45,13 +58,14 @@ const Buttons = ({ job, queue }: { readonly job: JobDetail; readonly queue: Queu
   const { addedMillis, id, isCancelling, isSchedule, state } = job
   const isDone = phaseOf(state) !== "open"
   const address = { queue: queue.name, id }
-  const name = `${isSchedule ? "schedule" : isDone ? `${state} job` : "job"} “${id}”`
+  const name = `${isSchedule ? "schedule" : isDone ? `${state} job` : "job"} “${id}” of ${queue.name}`
+  const value = `\nValue: ${quoted(summary(job.value))}`
   const change =
     (action: JobAction): Call<string | Message> =>
     (admin) =>
       Effect.flatMap(admin["Admin.changeJob"]({ ...address, action, seen: { state, addedMillis } }), (isChanged) =>
         isChanged
-          ? Effect.map(admin["Admin.job"](address), (after) => outcomeOf(queue, action, after))
+          ? Effect.map(admin["Admin.job"](address), (after) => outcomeOf(queue, action, name, after))
           : Effect.succeed(unchanged("The job is no longer in that state."))
       )
   const props = (action: JobAction) => ({
@@ -64,18 +78,18 @@ const Buttons = ({ job, queue }: { readonly job: JobDetail; readonly queue: Queu
       {(isDone || state === "delayed") && (
         <Action
           class="primary"
-          confirm={state === "completed" ? `Run the ${name} a second time?` : undefined}
+          confirm={state === "completed" ? `Run the ${name} a second time?${value}` : undefined}
           {...props("retry")}
         >
           {isDone ? "Retry" : "Run now"}
         </Action>
       )}
       {!isDone && !isSchedule && !isCancelling && (
-        <Action confirm={`Cancel the ${name}?`} {...props("cancel")}>
+        <Action confirm={`Cancel the ${name}?${value}`} {...props("cancel")}>
           Cancel job
         </Action>
       )}
-      <Action class="danger" confirm={`Remove the ${name} permanently?`} {...props("remove")}>
+      <Action class="danger" confirm={`Remove the ${name} permanently?${value}`} {...props("remove")}>
         Remove
       </Action>
     </p>
@@ -128,7 +142,7 @@ const Flow = ({ job: { childCount, children, parents } }: { readonly job: JobDet
             cell: ({ failure, state }) =>
               state && (
                 <>
-                  <Badge tone={toneOf(state)}>{state}</Badge> {failure}
+                  <Badge tone={toneOf(state)}>{state}</Badge> <Causes failure={failure} />
                 </>
               )
           }

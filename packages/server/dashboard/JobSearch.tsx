@@ -1,64 +1,17 @@
 /** The jobs of one list of a queue, the search among them, and the buttons that change all that were found. */
-import { useLayoutEffect, useState } from "preact/hooks"
-import type { Job, JobAction, JobList, Jobs, JobSearch, Queue } from "../src/protocol/operators/AdminResponses.ts"
+import type { Job, JobAction, JobList, JobSearch, Queue } from "../src/protocol/operators/AdminResponses.ts"
 import { sizeOfList } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkAction } from "./Bulk.tsx"
-import { count, some, summary } from "./format.ts"
+import { some } from "./format.ts"
 import { labelOf } from "./lists.ts"
+import { summaryAmong } from "./naming.ts"
 import { askedToStop, madeReady } from "./outcomes.ts"
-import { Badge, type Column, Id, Pages, Short, Table, When } from "./parts.tsx"
-import { go, link, type Params } from "./route.ts"
+import { Badge, Causes, type Column, Id, PagedTable, Short, type Tab, When } from "./parts.tsx"
+import { link, type Params } from "./route.ts"
+import { Matches, SearchedTabs, termsInWords, useSearch } from "./Search.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
-export const JobPages = ({ here, next }: { readonly here: Params; readonly next: string | undefined }) => (
-  <Pages
-    first={here.cursor && link("jobs", { ...here, cursor: undefined })}
-    next={next && link("jobs", { ...here, cursor: next })}
-  />
-)
-
-const fields = [
-  ["value", "Value, or field=value"],
-  ["name", "Name"],
-  ["error", "Error"],
-  ["group", "Group"]
-] as const
-
-const searchIn = (params: Params): JobSearch =>
-  Object.fromEntries(fields.flatMap(([name]) => (params[name] ? [[name, params[name]]] : [])))
-
-interface SearchFormProps {
-  readonly here: Params
-  readonly typed: JobSearch
-  readonly onType: (typed: JobSearch) => void
-}
-
-const SearchForm = ({ here, onType, typed }: SearchFormProps) => {
-  const submit = (event: Event) => {
-    event.preventDefault()
-    const given = Object.fromEntries(fields.map(([name]) => [name, typed[name]?.trim() || undefined]))
-    onType(searchIn(given))
-    go(link("jobs", { ...here, ...given, cursor: undefined }))
-  }
-  return (
-    <form class="search several" role="search" onSubmit={submit}>
-      {fields.map(([name, hint]) => (
-        <input
-          key={name}
-          type="search"
-          name={name}
-          aria-label={hint}
-          placeholder={hint}
-          value={typed[name] ?? ""}
-          onInput={({ currentTarget }) => onType(searchIn({ ...typed, [name]: currentTarget.value }))}
-          autocomplete="off"
-          autocapitalize="off"
-        />
-      ))}
-      <button type="submit">Find</button>
-    </form>
-  )
-}
+const hints = { value: "Value, or field=value", name: "Name", error: "Error", group: "Group" }
 
 const timeColumn = (list: JobList): Column<Job> => {
   const of = (title: string, millis: (job: Job) => number | undefined) => ({
@@ -76,7 +29,8 @@ const timeColumn = (list: JobList): Column<Job> => {
 
 const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Column<Job>> => {
   const has = (field: "failure" | "group" | "name" | "worker") => jobs.some((job) => job[field] !== undefined)
-  const error = (job: Job) => <span class="bad">{job.failure}</span>
+  const error = (job: Job) => <Causes failure={job.failure} />
+  const summary = summaryAmong(jobs.map(({ value }) => value))
   return [
     { title: "job", class: "id", cell: ({ id }) => <Id id={id} /> },
     ...(has("name") ? [{ title: "name", class: "extra", cell: (job: Job) => job.name }] : []),
@@ -119,108 +73,92 @@ interface Question {
   readonly reveal: boolean
 }
 
-interface ButtonsProps {
+interface ButtonProps {
+  readonly action: JobAction
   readonly queue: Queue
   readonly question: Question
-  /** Says in words which jobs the buttons change. */
-  readonly jobs: string
-  readonly shown: Jobs
   readonly disabled: boolean
 }
 
-const Buttons = ({ disabled, jobs, question, queue, shown: { found, seenAt, size } }: ButtonsProps) => (
-  <span class="buttons">
-    {actionsOf(question.list).map((action) => {
-      const { list, search } = question
-      const [verb, past] = action === "retry" && list === "planned" ? ["Start", "Moved up"] : verbs[action]
-      const isCure = action === "retry" && (list === "failing" || list === "dead")
-      const terms = Object.entries(search).map(([name, text]) => `${name} “${text}”`)
-      const which = `${jobs} of ${queue.name}${terms.length === 0 ? "" : ` (${labelOf(list)}, ${terms.join(", ")})`}`
-      // A job leaves this list for each attempt, so the count may miss some (`isUnseen.ts`).
-      const scope = list === "failing" ? " This includes those whose retry is under way, if they fail again first." : ""
-      const done = (n: number) => {
-        if (list === "active") return askedToStop(some(n, "job"))
-        const isFewer = n < (terms.length === 0 ? size! : (found?.count ?? 0))
-        const text = `${past} ${some(n, "job")}.${isFewer ? " The others have changed meanwhile, or are schedules." : ""}`
-        return action === "retry" ? madeReady(queue, text) : text
-      }
-      return (
-        <BulkAction
-          key={action}
-          {...(isCure ? { class: "primary" } : action !== "retry" && { class: "danger" })}
-          title={`${verb} ${which}`}
-          confirm={`${verb} ${which}${action === "remove" ? " permanently" : action === "retry" ? " now" : ""}?${scope}`}
-          target={question}
-          disabled={disabled}
-          run={(bulkId) => (admin) => admin["Admin.changeJobs"]({ ...question, action, bulkId, seenAt })}
-          done={done}
-          ifNone="Those jobs have changed meanwhile, or are schedules."
-        >
-          {verb} all
-        </BulkAction>
-      )
-    })}
-  </span>
-)
-
-export const FoundJobs = ({
-  here,
-  list,
-  queue
-}: {
-  readonly queue: Queue
-  readonly list: JobList
-  readonly here: Params
-}) => {
-  const search = searchIn(here)
-  const [typed, setTyped] = useState(search)
-  useLayoutEffect(() => setTyped(search), [JSON.stringify(search)])
-  const isSubmitted = JSON.stringify(typed) === JSON.stringify(search)
-  const isSearch = Object.keys(search).length > 0
-  const page = { queue: queue.name, list, search, cursor: here.cursor }
-  // A search may have to read every job of the list.
-  const result = useValues(page, (admin, asked) => admin["Admin.jobs"](asked), isSearch ? "10 minutes" : undefined)
-  // The buttons must change the jobs that are shown, and a search finds more while it looks into secrets.
-  const question = { queue: queue.name, list, search, reveal: result.isRevealed }
-  const inWords = ({ found, size }: Jobs): string => {
-    if (!isSearch) return some(size!, `${labelOf(list)} job`)
-    if (found === undefined) return "all matching jobs"
-    return found.hasMore ? `more than ${count(found.count)} matching jobs` : some(found.count, "matching job")
+const ChangeAll = ({ action, disabled, question, queue }: ButtonProps) => {
+  const [{ list }, terms] = [question, termsInWords(question.search)]
+  const [verb, past] = action === "retry" && list === "planned" ? ["Start", "Moved up"] : verbs[action]
+  const isCure = action === "retry" && (list === "failing" || list === "dead")
+  const title = (n: number) =>
+    terms.length === 0
+      ? `${verb} ${some(n, `${labelOf(list)} job`)} of ${queue.name}`
+      : `${verb} ${some(n, "matching job")} of ${queue.name} (${labelOf(list)}, ${terms.join(", ")})`
+  // A job leaves this list for each attempt, so the count may miss some (`isUnseen.ts`).
+  const scope = list === "failing" ? " This includes those whose retry is under way, if they fail again first." : ""
+  const done = (n: number, counted: number) => {
+    if (list === "active") return askedToStop(some(n, "job"))
+    const text = `${past} ${some(n, "job")}.${n < counted ? " The others have changed meanwhile, or are schedules." : ""}`
+    return action === "retry" ? madeReady(queue, text) : text
   }
   return (
+    <BulkAction
+      {...(isCure ? { class: "primary" } : action !== "retry" && { class: "danger" })}
+      target={question}
+      disabled={disabled}
+      count={(admin) => admin["Admin.countJobs"](question)}
+      title={title}
+      confirm={(n) => `${title(n)}${action === "remove" ? " permanently" : action === "retry" ? " now" : ""}?${scope}`}
+      run={(bulk) => (admin) => admin["Admin.changeJobs"]({ ...question, ...bulk, action })}
+      done={done}
+      ifNone="Those jobs have changed meanwhile, are schedules, or can't be read."
+    >
+      {verb} all
+    </BulkAction>
+  )
+}
+
+interface Props {
+  readonly queue: Queue
+  readonly list: JobList
+  readonly tabs: ReadonlyArray<Tab>
+  readonly here: Params
+}
+
+export const FoundJobs = ({ here, list, queue, tabs }: Props) => {
+  const search = useSearch("jobs", here, hints)
+  const page = { queue: queue.name, list, search: search.terms, cursor: here.cursor }
+  // A search may have to read every job of the list.
+  const result = useValues(
+    page,
+    (admin, asked) => admin["Admin.jobs"](asked),
+    search.isActive ? "10 minutes" : undefined
+  )
+  // The buttons must change the jobs that are shown, and a search finds more while it looks into secrets.
+  const question = { queue: queue.name, list, search: search.terms, reveal: result.isRevealed }
+  return (
     <>
-      {(isSearch || !isSubmitted || sizeOfList(queue, list) > 0) && (
-        <SearchForm here={here} typed={typed} onType={setTyped} />
-      )}
+      <SearchedTabs tabs={tabs} search={search} found={result.value?.found} />
+      {(search.isActive || !search.isSubmitted || sizeOfList(queue, list) > 0) && search.form}
       <Values result={result}>
-        {(found) => (
+        {({ found, jobs, next, size }) => (
           <>
-            {found.jobs.length > 0 && (
-              <div class="found">
-                <span class="muted">{isSubmitted ? inWords(found) : "Press Find to apply the search."}</span>
-                {queue.mayWrite && (
-                  <Buttons
-                    queue={queue}
-                    jobs={inWords(found)}
-                    question={question}
-                    shown={found}
-                    disabled={!isSubmitted}
-                  />
-                )}
-              </div>
+            {jobs.length > 0 && (
+              <Matches search={search} found={found} noun="job" whole={some(size!, `${labelOf(list)} job`)}>
+                {queue.mayWrite &&
+                  actionsOf(list).map((action) => (
+                    <ChangeAll key={action} {...{ action, question, queue }} disabled={!search.isSubmitted} />
+                  ))}
+              </Matches>
             )}
-            <Table
-              rows={found.jobs}
-              columns={columnsOf(list, found.jobs)}
+            <PagedTable
+              view="jobs"
+              here={here}
+              next={next}
+              rows={jobs}
+              columns={columnsOf(list, jobs)}
               keyOf={({ id }) => id}
               linkOf={({ id }) => link("jobs", { ...here, job: id })}
               empty={
-                isSearch
+                search.isActive
                   ? `No ${labelOf(list)} job matches. Search is case-sensitive. The other tabs keep the search.`
                   : emptyOf(list)
               }
             />
-            <JobPages here={here} next={found.next} />
           </>
         )}
       </Values>

@@ -3,13 +3,14 @@ import { useState } from "preact/hooks"
 import { otherNames } from "@weft/domain/core/reports/Stats"
 import { JobList, type Queue, sizeOfList, type Status } from "../src/protocol/operators/AdminResponses.ts"
 import type { NameStats, Stats } from "../src/protocol/operators/ReportResponses.ts"
-import { count, duration, summary } from "./format.ts"
+import { count, duration } from "./format.ts"
 import { figureColumns, RunsPlot, useStats } from "./History.tsx"
 import { JobPanel } from "./JobPanel.tsx"
-import { FoundJobs, JobPages } from "./JobSearch.tsx"
+import { FoundJobs } from "./JobSearch.tsx"
 import { holdOf, labelOf } from "./lists.ts"
 import { Named } from "./Named.tsx"
-import { Action, Badge, Card, type Column, Empty, Heading, Id, Short, Table, Tabs, When } from "./parts.tsx"
+import { summary } from "./naming.ts"
+import { Action, Badge, Card, type Column, Empty, Heading, Id, PagedTable, Short, Table, Tabs, When } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
 import { useValues, Values } from "./secrets.tsx"
 
@@ -147,11 +148,12 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
     to: link("jobs", { ...here, state: list, cursor: undefined }),
     isCurrent: list === state
   })
-  const tabs = JobList.literals.map((each) => ({
+  const lists = JobList.literals.map((each) => ({
     ...tab(each),
     count: count(sizeOfList(queue, each)),
     tone: (each === "dead" || each === "failing") && sizeOfList(queue, each) > 0 ? ("bad" as const) : undefined
   }))
+  const tabs = [...lists, tab("schedules")]
   return (
     <>
       <Heading title={name} note={<Controls queue={queue} />}>
@@ -159,11 +161,13 @@ const OneQueue = ({ params, queue }: { readonly queue: Queue; readonly params: P
       </Heading>
       <RunsPlot view="jobs" params={here} stats={stats} problem={problem} />
       <Card>
-        <Tabs tabs={[...tabs, tab("schedules")]} />
         {state === "schedules" ? (
-          <Schedules queue={name} here={here} />
+          <>
+            <Tabs tabs={tabs} />
+            <Schedules queue={name} here={here} />
+          </>
         ) : (
-          <FoundJobs queue={queue} list={state} here={here} />
+          <FoundJobs queue={queue} list={state} tabs={tabs} here={here} />
         )}
       </Card>
       {stats?.jobs !== undefined && stats.jobs.length > 0 && <JobNames here={here} rows={stats.jobs} />}
@@ -179,32 +183,32 @@ const Schedules = ({ here, queue }: { readonly queue: string; readonly here: Par
   return (
     <Values result={result}>
       {({ next, schedules }) => (
-        <>
-          <Table
-            rows={schedules}
-            columns={[
-              { title: "schedule", cell: ({ id }) => <Short text={id} /> },
-              { title: "times", cell: ({ times }) => <code>{times}</code> },
-              { title: "value", class: "wide extra", cell: ({ value }) => <Short text={summary(value)} /> },
-              {
-                title: "last job",
-                class: "id extra",
-                cell: ({ lastJob: job }) =>
-                  job && (
-                    <a href={link("jobs", { ...here, job })}>
-                      <Id id={job} />
-                    </a>
-                  )
-              },
-              { title: "skipped", class: "number extra", cell: ({ skipped }) => skipped },
-              { title: "next", class: "number", cell: ({ nextMillis }) => <When millis={nextMillis} /> }
-            ]}
-            keyOf={({ id }) => id}
-            linkOf={({ id }) => link("jobs", { ...here, job: id })}
-            empty="This queue has no schedules."
-          />
-          <JobPages here={here} next={next} />
-        </>
+        <PagedTable
+          view="jobs"
+          here={here}
+          next={next}
+          rows={schedules}
+          columns={[
+            { title: "schedule", cell: ({ id }) => <Short text={id} /> },
+            { title: "times", cell: ({ times }) => <code>{times}</code> },
+            { title: "value", class: "wide extra", cell: ({ value }) => <Short text={summary(value)} /> },
+            {
+              title: "last job",
+              class: "id extra",
+              cell: ({ lastJob: job }) =>
+                job && (
+                  <a href={link("jobs", { ...here, job })}>
+                    <Id id={job} />
+                  </a>
+                )
+            },
+            { title: "skipped", class: "number extra", cell: ({ skipped }) => skipped },
+            { title: "next", class: "number", cell: ({ nextMillis }) => <When millis={nextMillis} /> }
+          ]}
+          keyOf={({ id }) => id}
+          linkOf={({ id }) => link("jobs", { ...here, job: id })}
+          empty="This queue has no schedules."
+        />
       )}
     </Values>
   )

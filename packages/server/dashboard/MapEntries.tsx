@@ -5,7 +5,7 @@ import { timeZone } from "./format.ts"
 import { MapSearch } from "./MapSearch.tsx"
 import { Alert } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
-import { EntryTable, RowPages } from "./rows.tsx"
+import { EntryTable } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
 /** In the address, an index has a prefix, because one may be called `key`. */
@@ -122,8 +122,7 @@ const Listed = ({
         {(page) => (
           <>
             <Alert tone="warn">{page.warning}</Alert>
-            <EntryTable rows={page.rows} here={here} empty={whyEmpty(page, here, by)} />
-            <RowPages here={here} next={page.next} />
+            <EntryTable rows={page.rows} here={here} next={page.next} empty={whyEmpty(page, here, by)} />
           </>
         )}
       </Values>

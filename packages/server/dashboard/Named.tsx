@@ -32,7 +32,8 @@ export const Named = <A extends { readonly name: string }>({ all, children, para
     )
   }
   const found = all.filter(({ name }) => name.toLowerCase().includes(params.search?.trim().toLowerCase() ?? ""))
-  const from = Number(params.cursor) || 0
+  // The list may have shrunk since the link to this page was made.
+  const from = Number(params.cursor) < found.length ? Number(params.cursor) : 0
   const to = (more: Params) => link(view, { ...params, cursor: undefined, ...more })
   return (
     <>

@@ -5,14 +5,39 @@ import { Collections } from "./Data.tsx"
 import { some } from "./format.ts"
 import { RunsPlot, useStats } from "./History.tsx"
 import { Queues } from "./Jobs.tsx"
-import { Card, Heading } from "./parts.tsx"
+import { Card, Heading, notify } from "./parts.tsx"
 import { linkOf } from "./problemLinks.ts"
 import type { Params } from "./route.ts"
 import { AllWorkflows } from "./Workflows.tsx"
 
 /** A problem's advice has its commands in backticks, as `weft problems` prints them. */
-const withCommands = (text: string) =>
-  text.split(/`(weft [^`]+)`/).map((part, i) => (i % 2 === 0 ? part : <kbd key={i}>{part}</kbd>))
+const partsOf = (advice = ""): ReadonlyArray<string> => advice.split(/`(weft [^`]+)`/)
+
+const withCommands = (advice: string | undefined) =>
+  partsOf(advice).map((part, i) => (i % 2 === 0 ? part : <kbd key={i}>{part}</kbd>))
+
+/** Without HTTPS a page has no clipboard, so the person must copy the command from a prompt. */
+const copy = async (command: string): Promise<void> => {
+  try {
+    await navigator.clipboard.writeText(command)
+    notify({ text: `Copied: ${command}`, tone: "good" })
+  } catch {
+    prompt("Copy this command:", command)
+  }
+}
+
+/** The text of a link is hard to select. */
+const CopyButtons = ({ advice }: { readonly advice: string | undefined }) => (
+  <p class="buttons">
+    {partsOf(advice)
+      .filter((_, i) => i % 2 === 1)
+      .map((command) => (
+        <button key={command} type="button" title={command} onClick={() => copy(command)}>
+          Copy “{command.split(" ", 3).join(" ")}”
+        </button>
+      ))}
+  </p>
+)
 
 const Problems = ({ status }: { readonly status: Status }) => {
   const { problems } = status
@@ -31,13 +56,16 @@ const Problems = ({ status }: { readonly status: Status }) => {
         </p>
       )}
       {problems.map((problem, i) => (
-        <a key={i} href={linkOf(problem, status)}>
-          <span class={problem.level === "error" ? "dot bad" : "dot warn"} role="img" aria-label={problem.level} />
-          <div>
-            {problem.cause !== undefined && <code>{problem.cause}</code>}
-            <strong>{headline(problem)}</strong> <span class="muted">{withCommands(problem.detail ?? "")}</span>
-          </div>
-        </a>
+        <div key={i} class="problem">
+          <a href={linkOf(problem, status)}>
+            <span class={problem.level === "error" ? "dot bad" : "dot warn"} role="img" aria-label={problem.level} />
+            <div>
+              {problem.cause !== undefined && <code>{problem.cause}</code>}
+              <strong>{headline(problem)}</strong> <span class="muted">{withCommands(problem.detail)}</span>
+            </div>
+          </a>
+          <CopyButtons advice={problem.detail} />
+        </div>
       ))}
     </section>
   )

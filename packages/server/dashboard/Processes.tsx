@@ -1,7 +1,7 @@
 /** The views "Locks" and "Clients" of the dashboard. They show who holds what, and who waits. */
 import type { Client, LockRequest, Status } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
-import { count, duration } from "./format.ts"
+import { count, duration, quoted, some } from "./format.ts"
 import { Action, Alert, Badge, Card, type Column, Heading, Loaded, Short, Table, unchanged, When } from "./parts.tsx"
 import { link } from "./route.ts"
 
@@ -23,21 +23,20 @@ const CutOffNotice = ({ shown, total }: { readonly shown: number; readonly total
 const actionColumn = <A,>({ mayWrite, user }: Status, cell: Column<A>["cell"]): ReadonlyArray<Column<A>> =>
   mayWrite && user === undefined ? [{ title: "", class: "number actions below", cell }] : []
 
-const EndSession = ({
-  index,
-  name,
-  session,
-  stamp
-}: {
-  name: string
-  session: string
-  stamp?: number
-  index?: number
-}) => (
+interface SessionProps {
+  readonly name: string
+  /** What it holds. Several processes may have one name. */
+  readonly holdings: string
+  readonly session: string
+  readonly stamp?: number
+  readonly index?: number
+}
+
+const EndSession = ({ holdings, index, name, session, stamp }: SessionProps) => (
   <Action
     class="danger"
     target={[session, stamp, index]}
-    confirm={`End the session of ${name}? It loses all its locks, and its jobs start again.`}
+    confirm={`End the session of ${name}? It loses all its locks, and its jobs start again.\nSession ${quoted(session)} holds ${holdings}.`}
     run={(admin) => admin["Admin.endSession"]({ session, stamp, index })}
     done={(hasEnded) => (hasEnded ? `Ended the session of ${name}.` : unchanged("It was already gone."))}
   >
@@ -92,6 +91,7 @@ export const Locks = ({ status }: { readonly status: Status }) => (
                     request.state === "holds" && (
                       <EndSession
                         name={processOf(request)}
+                        holdings={quoted(nameOf(request))}
                         session={request.session!}
                         stamp={request.stamp}
                         index={request.index}
@@ -116,7 +116,7 @@ export const Locks = ({ status }: { readonly status: Status }) => (
 
 export const Clients = ({ status }: { readonly status: Status }) => (
   <>
-    <Heading title="Clients" note="that run jobs, take items or hold locks" />
+    <Heading title="Clients" note="that run jobs, take items or use locks" />
     <Card>
       <Loaded result={usePoll("clients", (admin) => admin["Admin.clients"]())}>
         {({ clients, total }) => (
@@ -138,14 +138,21 @@ export const Clients = ({ status }: { readonly status: Status }) => (
                       </a>
                     ])
                 },
-                { title: "locks", class: "number", cell: ({ locks }) => locks },
+                { title: "locks held", class: "number", cell: ({ locks }) => locks },
+                { title: "waits for", class: "number", cell: ({ waits }) => waits },
                 { title: "items", class: "number extra", cell: ({ items }) => items },
                 {
                   title: "lease",
                   class: "number extra",
                   cell: ({ leaseMillis }) => leaseMillis !== undefined && duration(leaseMillis)
                 },
-                ...actionColumn<Client>(status, ({ name, session }) => <EndSession name={name} session={session} />)
+                ...actionColumn<Client>(status, ({ items, locks, name, session }) => (
+                  <EndSession
+                    name={name}
+                    session={session}
+                    holdings={`${some(locks, "lock")} and ${some(items, "item")}`}
+                  />
+                ))
               ]}
               keyOf={({ session }) => session}
               empty="No process that you can see has a session."

@@ -1,11 +1,12 @@
-/** One row of a queue, a tuple space, a topic or another list: its whole value, its error and its buttons. */
+/** The rows of a queue, a tuple space, a topic or another list with their buttons, and the panel that shows one whole. */
 import * as Record from "effect/Record"
 import { useRef } from "preact/hooks"
 
-import type { Row, Section } from "../src/protocol/operators/AdminResponses.ts"
-import { indented, quoted, summary, text } from "./format.ts"
-import { Action, Alert, Empty, Facts, Panel, unchanged } from "./parts.tsx"
+import { causesOf, type Row, type Section } from "../src/protocol/operators/AdminResponses.ts"
+import { indented, quoted, text } from "./format.ts"
+import { Action, Alert, type Column, Empty, Facts, PagedTable, Panel, unchanged } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
+import { markedColumnsOf, namesAmong } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
 interface Place {
@@ -13,24 +14,21 @@ interface Place {
   readonly section: Section
 }
 
-const nameOf = ({ cells, fields }: Row): string => {
-  const isSingle = Object.keys(fields).join() === "value"
-  const name = quoted(summary(cells["element"] ?? cells["key"] ?? (isSingle ? fields["value"] : fields)))
-  return cells["subscription"] === undefined ? name : `${name} of ${text(cells["subscription"])}`
-}
+const lastErrorOf = ({ cells: { error } }: Row): string =>
+  error === undefined ? "" : `\nLast error: ${quoted(causesOf(text(error))[0]!)}`
 
-export const RowButtons = ({ collection, row, section }: Place & { readonly row: Row }) => (
+const RowButtons = ({ collection, name, row, section }: Place & { readonly row: Row; readonly name: string }) => (
   <>
     {section.actions.map((action) => (
       <Action
         key={action}
         target={row.id}
-        confirm={action === "remove" ? `Remove ${nameOf(row)} permanently?` : undefined}
+        confirm={action === "remove" ? `Remove ${name} permanently?${lastErrorOf(row)}` : undefined}
         run={(admin) =>
           admin["Admin.change"]({ collection, section: section.name, id: row.id, action, version: row.version })
         }
         done={(wasThere) =>
-          !wasThere ? unchanged("It was already gone.") : action === "retry" ? "Requeued." : "Removed."
+          !wasThere ? unchanged("It was already gone.") : `${action === "retry" ? "Requeued" : "Removed"} ${name}.`
         }
       >
         {action === "retry" ? "Retry" : "Remove"}
@@ -38,6 +36,31 @@ export const RowButtons = ({ collection, row, section }: Place & { readonly row:
     ))}
   </>
 )
+
+interface TableProps extends Place {
+  readonly rows: ReadonlyArray<Row>
+  readonly here: Params
+  readonly next: string | undefined
+  readonly empty: string
+}
+
+export const RowTable = ({ collection, section, ...page }: TableProps) => {
+  const nameOf = namesAmong(page.rows)
+  const buttons: Column<Row> = {
+    title: "",
+    class: "number actions pinned",
+    cell: (row) => <RowButtons collection={collection} section={section} row={row} name={nameOf(row)} />
+  }
+  return (
+    <PagedTable
+      {...page}
+      view="data"
+      columns={[...markedColumnsOf(page.rows), ...(section.actions.length === 0 ? [] : [buttons])]}
+      keyOf={({ id }) => id}
+      linkOf={({ id }) => link("data", { ...page.here, entry: id })}
+    />
+  )
+}
 
 const Details = ({ isListed, row, ...place }: Place & { readonly row: Row; readonly isListed: boolean }) => {
   const { error, ...cells } = row.cells
@@ -47,7 +70,7 @@ const Details = ({ isListed, row, ...place }: Place & { readonly row: Row; reado
       <Facts facts={Record.map(cells, text)} />
       {isListed && place.section.actions.length > 0 && (
         <p class="buttons">
-          <RowButtons {...place} row={row} />
+          <RowButtons {...place} row={row} name={namesAmong([row])(row)} />
         </p>
       )}
       {error !== undefined && [

@@ -1,4 +1,5 @@
 /** Shows the work that the code of a stalled execution has passed over, and lets an operator say what has become of it. */
+import * as Effect from "effect/Effect"
 import { useState } from "preact/hooks"
 import type { ExecutionDetail, Moment, Release, Stall, Workflow } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkAction } from "./Bulk.tsx"
@@ -73,10 +74,14 @@ export const StallForm = ({ execution: { id, startedMillis }, name, seenAt, stal
               Release
             </Action>
             <BulkAction
-              title={title}
+              target={[workflow.name, release]}
+              count={() => Effect.succeed({ count: workflow.counts.stalled, seenAt })}
+              title={() => title}
               disabled={disabled}
-              confirm={`Release all stalled executions of ${workflow.name} that have passed over the first work that you have ticked? ${effectOf(release)}`}
-              run={(bulkId) => (admin) => admin["Admin.releaseStalled"]({ queue: queue.name, release, bulkId, seenAt })}
+              confirm={(n) =>
+                `Of ${some(n, "stalled execution")} of ${workflow.name}, release those that have passed over the first work that you have ticked? ${effectOf(release)}`
+              }
+              run={(bulk) => (admin) => admin["Admin.releaseStalled"]({ queue: queue.name, release, ...bulk })}
               done={(n) => madeReady(queue, `Released ${some(n, "execution")}.`)}
               ifNone="Those executions have changed meanwhile."
             >

@@ -1,42 +1,64 @@
 /** What only a topic has in the view "Data": its subscriptions, and the messages on which they are stuck. */
-import type { Row, Subscription } from "../src/protocol/operators/AdminResponses.ts"
+import type { Subscription } from "../src/protocol/operators/AdminResponses.ts"
 import { usePoll } from "./client.ts"
 import { count, duration, some } from "./format.ts"
-import { Alert, Badge, Card, type Column, Loaded, Table } from "./parts.tsx"
+import { Action, Alert, Badge, Card, Causes, type Column, Loaded, Table } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
-import { columnsOf } from "./rows.tsx"
+import { markedColumnsOf, namesAmong } from "./rows.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
-const mark: Column<Row> = {
-  title: "handlers",
-  class: "stored",
-  cell: ({ failsIn }) => failsIn && <Badge tone="bad">fails in {failsIn.join(", ")}</Badge>
+const isStuck = ({ failures }: Subscription): boolean => failures !== undefined
+
+interface Props {
+  readonly collection: string
+  readonly here: Params
+  readonly mayWrite: boolean
 }
 
-/** Like `columnsOf`. A message on which a handler fails has a mark beside its id. */
-export const markedColumnsOf = (rows: ReadonlyArray<Row>): ReadonlyArray<Column<Row>> =>
-  rows.some(({ failsIn }) => failsIn !== undefined) ? columnsOf(rows).toSpliced(1, 0, mark) : columnsOf(rows)
-
-interface MessageProps {
+interface SkipProps {
   readonly collection: string
+  readonly subscription: string
   readonly id: string
-  readonly here: Params
+  /** Names the message. */
+  readonly name: string
+}
+
+const Skip = ({ name, ...address }: SkipProps) => (
+  <Action
+    class="danger"
+    target={address}
+    confirm={`Skip ${name} for “${address.subscription}”? This subscription will not handle it, and keeps no dead letter.`}
+    run={(admin) => admin["Admin.skipMessage"](address)}
+    done={() => `“${address.subscription}” has skipped message ${address.id}.`}
+  >
+    Skip
+  </Action>
+)
+
+interface MessageProps extends Props {
+  readonly id: string
   readonly subscriptions: ReadonlyArray<Subscription>
 }
 
 /** One message, however old it is, with the errors of the handlers that fail on it. */
-const Message = ({ collection, here, id, subscriptions }: MessageProps) => {
+const Message = ({ collection, here, id, mayWrite, subscriptions }: MessageProps) => {
   const result = useValues({ collection, section: "messages", search: id }, (admin, asked) =>
     admin["Admin.rows"](asked)
   )
-  const stuck = subscriptions.filter(({ failures, next }) => next === id && failures !== undefined)
+  const stuck = subscriptions.filter((each) => each.next === id && isStuck(each))
+  const [row] = result.value?.rows ?? []
   return (
     <Card title={`Message ${id}`}>
       {stuck.map(({ error, failures, name }) => (
-        <Alert key={name}>
-          “{name}” has failed on it{failures ? ` ${some(failures, "time")}` : ""}
-          {error === undefined ? "" : `: ${error}`}
-        </Alert>
+        <div key={name} class="stuck">
+          <Alert>
+            “{name}” has failed on it{failures ? ` ${some(failures, "time")}` : ""}
+            {error !== undefined && [": ", <Causes key="error" failure={error} />]}
+          </Alert>
+          {mayWrite && row && (
+            <Skip collection={collection} subscription={name} id={id} name={namesAmong([row])(row)} />
+          )}
+        </div>
       ))}
       <Values result={result}>
         {({ rows }) => (
@@ -77,20 +99,31 @@ const subscriptionColumns = (collection: string): ReadonlyArray<Column<Subscript
   }
 ]
 
+const skipColumn = (collection: string): Column<Subscription> => ({
+  title: "",
+  class: "number actions pinned",
+  cell: (each) =>
+    isStuck(each) && (
+      <Skip collection={collection} subscription={each.name} id={each.next!} name={`message ${each.next}`} />
+    )
+})
+
 /** The subscriptions, below the message that the address names. */
-export const Subscriptions = ({ collection, here }: { readonly collection: string; readonly here: Params }) => {
+export const Subscriptions = (props: Props) => {
+  const { collection, here, mayWrite } = props
   const result = usePoll(collection, (admin) => admin["Admin.subscriptions"]({ collection }))
   return (
     <>
-      {here.message !== undefined && (
-        <Message collection={collection} id={here.message} here={here} subscriptions={result.value ?? []} />
-      )}
+      {here.message !== undefined && <Message {...props} id={here.message} subscriptions={result.value ?? []} />}
       <Card title="Subscribers">
         <Loaded result={result}>
           {(subscriptions) => (
             <Table
               rows={subscriptions}
-              columns={subscriptionColumns(collection)}
+              columns={[
+                ...subscriptionColumns(collection),
+                ...(mayWrite && subscriptions.some(isStuck) ? [skipColumn(collection)] : [])
+              ]}
               keyOf={({ name }) => name}
               empty="This topic has no subscriptions."
             />
@@ -100,11 +133,3 @@ export const Subscriptions = ({ collection, here }: { readonly collection: strin
     </>
   )
 }
-
-/** Says that the dead letters are those of one subscription, as a problem links to them. */
-export const OneSubscription = ({ here }: { readonly here: Params }) => (
-  <Alert tone="plain">
-    Only those of “{here.search}”.{" "}
-    <a href={link("data", { ...here, search: undefined, cursor: undefined })}>Show all</a>
-  </Alert>
-)

@@ -5,7 +5,7 @@
 import type { NameStats } from "../src/protocol/operators/ReportResponses.ts"
 import { count } from "./format.ts"
 import { CallsPlot, figureColumns, timesOf, useStats } from "./History.tsx"
-import { Alert, Card, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"
+import { Alert, Card, Causes, type Column, Empty, Facts, Heading, Table } from "./parts.tsx"
 import { Plot } from "./Plot.tsx"
 import { link, type Params } from "./route.ts"
 
@@ -14,11 +14,7 @@ const columns = figureColumns((row: NameStats) => row)
 const lastError: Column<NameStats> = {
   title: "last error",
   class: "wide extra",
-  cell: ({ error, errors }) => (
-    <span class={errors > 0 ? "bad" : "muted"} title={error}>
-      {error}
-    </span>
-  )
+  cell: ({ error, errors }) => <Causes failure={error} isExpected={errors === 0} />
 }
 
 const All = ({ params, rows }: { readonly params: Params; readonly rows: ReadonlyArray<NameStats> }) => (

@@ -1,4 +1,5 @@
 /** The view "Workflows" of the dashboard: all workflows, and the executions of one. */
+import * as Effect from "effect/Effect"
 import { useState } from "preact/hooks"
 import {
   type Execution,
@@ -10,11 +11,12 @@ import {
 } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkAction } from "./Bulk.tsx"
 import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"
-import { count, some, summary } from "./format.ts"
+import { count, some } from "./format.ts"
 import { Controls } from "./Jobs.tsx"
 import { holdOf } from "./lists.ts"
+import { summaryAmong } from "./naming.ts"
 import { madeReady } from "./outcomes.ts"
-import { Action, Card, type Column, Empty, Heading, Id, Pages, Short, Table, Tabs, When } from "./parts.tsx"
+import { Action, Card, type Column, Empty, Heading, Id, PagedTable, Short, Table, Tabs, When } from "./parts.tsx"
 import { go, link, type Params } from "./route.ts"
 import { useValues, Values } from "./secrets.tsx"
 
@@ -81,17 +83,18 @@ interface BulkProps {
 const whyNotResumed = "have changed meanwhile, or you must open each and choose its step."
 
 const ResumeFailed = ({ disabled, seenAt, workflow: { counts, name, queue } }: BulkProps) => {
-  const title = `Resume ${some(counts.failed, "failed execution")} of ${name}`
+  const title = (n: number) => `Resume ${some(n, "failed execution")} of ${name}`
   return (
     <BulkAction
       class="primary"
       title={title}
-      confirm={`${title}?`}
+      count={() => Effect.succeed({ count: counts.failed, seenAt })}
+      confirm={(n) => `${title(n)}?`}
       target={name}
       disabled={disabled}
-      run={(bulkId) => (admin) => admin["Admin.resumeFailed"]({ queue: queue.name, bulkId, seenAt })}
-      done={(n) =>
-        n < counts.failed
+      run={(bulk) => (admin) => admin["Admin.resumeFailed"]({ queue: queue.name, ...bulk })}
+      done={(n, counted) =>
+        n < counted
           ? madeReady(queue, `Resumed ${some(n, "execution")}. The others ${whyNotResumed}`)
           : madeReady(queue, `Resumed ${some(n, "execution")}.`, "They start within the limits of the workflow.")
       }
@@ -105,15 +108,16 @@ const ResumeFailed = ({ disabled, seenAt, workflow: { counts, name, queue } }: B
 const InterruptKey = ({
   disabled,
   openKey: key,
-  seenAt,
   workflow: { name, queue }
-}: BulkProps & { readonly openKey: string }) => (
+}: Omit<BulkProps, "seenAt"> & { readonly openKey: string }) => (
   <BulkAction
     class="danger"
-    title={`Interrupt the key “${key}” of ${name}`}
-    confirm={`Undo and end all executions with the key “${key}”?`}
+    target={[name, key]}
+    count={(admin) => admin["Admin.countOfKey"]({ queue: queue.name, key })}
+    title={() => `Interrupt the key “${key}” of ${name}`}
+    confirm={(n) => `Undo and end ${some(n, "execution")} of ${name} with the key “${key}”?`}
     disabled={disabled}
-    run={(bulkId) => (admin) => admin["Admin.interruptKey"]({ queue: queue.name, key, bulkId, seenAt })}
+    run={(bulk) => (admin) => admin["Admin.interruptKey"]({ queue: queue.name, key, ...bulk })}
     done={(n) => madeReady(queue, `Interrupted ${some(n, "execution")}.`)}
     ifNone="Those executions have ended meanwhile."
   >
@@ -134,7 +138,7 @@ const PauseButton = ({ queue }: { readonly queue: Queue }) => {
   )
 }
 
-const columnsOf = (state: ExecutionState | "any"): ReadonlyArray<Column<Execution>> => {
+const columnsOf = (state: ExecutionState | "any", rows: ReadonlyArray<Execution>): ReadonlyArray<Column<Execution>> => {
   const when = (title: string, field: `${"started" | "next" | "ended"}Millis`, more = ""): Column<Execution> => ({
     title,
     class: `number ${more}`,
@@ -158,6 +162,7 @@ const columnsOf = (state: ExecutionState | "any"): ReadonlyArray<Column<Executio
     failed: [cause, when("started", "startedMillis", "extra")],
     ended: [{ title: "outcome", cell: (row) => <StateBadge execution={row} /> }, when("ended", "endedMillis", "extra")]
   }
+  const summary = summaryAmong(rows.map(({ payload }) => payload))
   // An id is a hash, so the payload says more to people.
   return [
     { title: "payload", class: "wide half", cell: ({ id, payload }) => <Short text={summary(payload) || id} /> },
@@ -175,21 +180,23 @@ const Executions = ({
   const { mayWrite, name: queue } = workflow.queue
   const { cursor, key } = here
   const result = useValues({ queue, state, key, cursor }, (admin, question) => admin["Admin.executions"](question))
-  const at = (params: Params) => link("workflows", { ...here, ...params })
   return (
     <Values result={result}>
-      {({ next, rows, seenAt }) => (
+      {({ next, rows }) => (
         <>
           {mayWrite && key !== undefined && rows.length > 0 && (
             <div class="toolbar">
-              <InterruptKey workflow={workflow} openKey={key} seenAt={seenAt} disabled={disabled} />
+              <InterruptKey workflow={workflow} openKey={key} disabled={disabled} />
             </div>
           )}
-          <Table
+          <PagedTable
+            view="workflows"
+            here={here}
+            next={next}
             rows={rows}
-            columns={columnsOf(key === undefined ? state : "any")}
+            columns={columnsOf(key === undefined ? state : "any", rows)}
             keyOf={({ id }) => id}
-            linkOf={({ id }) => at({ execution: id })}
+            linkOf={({ id }) => link("workflows", { ...here, execution: id })}
             empty={
               key !== undefined
                 ? `No open execution has the key “${key}”.`
@@ -198,7 +205,6 @@ const Executions = ({
                   : `No execution is ${state}.`
             }
           />
-          <Pages first={here.cursor && at({ cursor: undefined })} next={next && at({ cursor: next })} />
         </>
       )}
     </Values>

@@ -16,6 +16,7 @@ import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import { useEffect, useState } from "preact/hooks"
 import { StoreError } from "@weft/domain/StoreError"
 import { AdminRpcs } from "../src/protocol/operators/AdminRpcs.ts"
+import { reloadUnlessUnsaved } from "./route.ts"
 
 class Admin extends Context.Service<Admin, RpcClient.RpcClient<RpcGroup.Rpcs<typeof AdminRpcs>, RpcClientError>>()(
   "@weft/server/dashboard/Admin"
@@ -23,13 +24,20 @@ class Admin extends Context.Service<Admin, RpcClient.RpcClient<RpcGroup.Rpcs<typ
 
 export type Call<A> = (admin: Admin["Service"]) => Effect.Effect<A, StoreError | RpcClientError>
 
+let hasLoginEnded = false
+
+/** After a login has ended, the server answers the page's address with its form. */
+const noteStatus = (status: number): void => {
+  hasLoginEnded = status === 401
+  if (hasLoginEnded) reloadUnlessUnsaved()
+}
+
 const runtime = ManagedRuntime.make(
   Layer.effect(Admin, RpcClient.make(AdminRpcs)).pipe(
     Layer.provide(
       RpcClient.layerProtocolHttp({
         url: new URL("rpc", location.href).href,
-        // The login has ended. The server answers this address with its form now.
-        transformClient: HttpClient.tap(({ status }) => Effect.sync(() => status === 401 && location.reload()))
+        transformClient: HttpClient.tap(({ status }) => Effect.sync(() => noteStatus(status)))
       })
     ),
     Layer.provide([FetchHttpClient.layer, RpcSerialization.layerJson])
@@ -43,10 +51,12 @@ export interface CallResult<A> {
 }
 
 export const notResponding = "The server is not responding"
+export const loginEnded = "Your login has ended"
 
 const problemOf = (cause: Cause.Cause<unknown>): string => {
   const error = Cause.squash(cause)
   if (error instanceof StoreError) return error.reason.message
+  if (error instanceof RpcClientError && hasLoginEnded) return loginEnded
   const isLost = error instanceof RpcClientError || Cause.isTimeoutError(error)
   return isLost ? notResponding : error instanceof Error ? error.message : String(error)
 }
@@ -58,6 +68,12 @@ const resultOf = <A>(exit: Exit.Exit<A, unknown>): CallResult<A> =>
 const pausePerWork = 3
 
 const changed = new EventTarget()
+
+/** Each resolves when a view has the response that it has asked for after the last change. */
+let refreshes: Array<Promise<void>> = []
+
+/** Resolves once the views show the last change, or have failed to. */
+export const refreshed = (): Promise<unknown> => Promise.all(refreshes)
 
 /**
  * Asks now, every two seconds while the dashboard is visible, and after each change that is made here. `key` names the
@@ -85,16 +101,17 @@ export const usePoll = <A>(
         )
       )
     )
-    const showThenPause = Effect.flatMap(Effect.timed(show), ([took]) =>
-      Effect.sleep(Math.max(2_000, pausePerWork * Duration.toMillis(took)))
-    )
-    const again = Effect.suspend(() => (document.hidden ? Effect.sleep("2 seconds") : showThenPause))
-    const start = () => runtime.runFork(Effect.andThen(showThenPause, Effect.forever(again)))
+    const thenPause = (first: typeof show) =>
+      Effect.flatMap(Effect.timed(first), ([took]) =>
+        Effect.sleep(Math.max(2_000, pausePerWork * Duration.toMillis(took)))
+      )
+    const again = Effect.suspend(() => (document.hidden ? Effect.sleep("2 seconds") : thenPause(show)))
+    const start = (first = show) => runtime.runFork(Effect.andThen(thenPause(first), Effect.forever(again)))
     let fiber = start()
     const stop = () => void runtime.runFork(Fiber.interrupt(fiber))
     const restart = () => {
       stop()
-      fiber = start()
+      refreshes.push(new Promise((resolve) => (fiber = start(Effect.ensuring(show, Effect.sync(resolve))))))
     }
     changed.addEventListener("change", restart)
     return () => {
@@ -123,6 +140,7 @@ export const useChanges = (): number => {
 /** Runs a call once, for a button. Then all views ask again. */
 export const call = async <A>(ask: Call<A>): Promise<CallResult<A>> => {
   const exit = await runtime.runPromiseExit(Effect.flatMap(Admin, ask))
+  refreshes = []
   changed.dispatchEvent(new Event("change"))
   return resultOf(exit)
 }

@@ -1,9 +1,12 @@
 /** Chooses the columns of a table of values. The store has their fields by name, which puts `body` before `title`. */
-import type { Row } from "../src/protocol/operators/AdminResponses.ts"
 import { shortIds, text } from "./format.ts"
 
 /** A field with a value of more characters is prose, of which a table shows only the beginning. */
 const maxBriefLength = 40
+
+export const isProse = (json: unknown): boolean => shortIds(text(json)).length > maxBriefLength
+
+type Row = Readonly<Record<"cells" | "fields", Readonly<Record<string, unknown>>>>
 
 const naming = /^(title|subject|label|(user|display|full|first|last)?_?name)$/i
 
@@ -11,7 +14,7 @@ const naming = /^(title|subject|label|(user|display|full|first|last)?_?name)$/i
 export const fieldOrder = (rows: ReadonlyArray<Row>): ReadonlyArray<string> => {
   const rankOf = (name: string) => {
     if (naming.test(name)) return 0
-    return rows.some(({ fields }) => shortIds(text(fields[name])).length > maxBriefLength) ? 2 : 1
+    return rows.some(({ fields }) => isProse(fields[name])) ? 2 : 1
   }
   const isKey = (name: string) =>
     name === "id" && rows.every(({ cells, fields }) => "key" in cells && text(cells["key"]) === text(fields[name]))

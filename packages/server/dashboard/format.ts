@@ -1,5 +1,5 @@
 /** Formats numbers, times and values for people who read the dashboard. */
-import { isMask, maskText } from "@weft/domain/core/values/Secrets"
+import { maskText } from "@weft/domain/core/values/Secrets"
 
 /** `1234567` is `1.2 M`, `0.123` is `0.12`. */
 export const shortNumber = (n: number): string => {
@@ -113,21 +113,13 @@ export const inList = (json: unknown): string => {
   return isFlat ? json.map(text).join(", ") : text(json)
 }
 
-/** `to: ada, subject: Hello` for a record, else as `text`. */
-export const summary = (json: unknown): string =>
-  isRecord(json) && !isMask(json)
-    ? Object.entries(json)
-        .map(([name, field]) => `${name}: ${text(field)}`)
-        .join(", ")
-    : text(json)
-
 /** A question has room for this many characters of a value. */
-const maxQuoted = 120
+const maxQuoted = 240
 
-/** Names a value in a question or a notice. */
+/** Names a value in a question or a notice. Long keys often differ only at their end, so this cuts out the middle. */
 export const quoted = (whole: string): string => {
   const name = shortIds(whole)
-  return `“${name.length > maxQuoted ? `${name.slice(0, maxQuoted)}…` : name}”`
+  return `“${name.length > maxQuoted ? `${name.slice(0, maxQuoted - 40)}…${name.slice(-40)}` : name}”`
 }
 
 /** The zone in which the dashboard shows times, and in which a search means them. */

@@ -1,6 +1,7 @@
 /** The dashboard of a Weft store. Has the navigation, and chooses the view by the URL. */
 import * as Effect from "effect/Effect"
 import { type ComponentChildren, render } from "preact"
+import { useLayoutEffect } from "preact/hooks"
 import type { Status } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkRuns } from "./Bulk.tsx"
 import { usePoll } from "./client.ts"
@@ -11,7 +12,7 @@ import { Jobs, troubleOf, worstFirst } from "./Jobs.tsx"
 import { isSystem } from "./lists.ts"
 import { Load } from "./Load.tsx"
 import { Overview } from "./Overview.tsx"
-import { Alert, Badge, Empty, Notice, notify, unchanged } from "./parts.tsx"
+import { Alert, Badge, Empty, Notice, notify, notifyOfIgnoredClick } from "./parts.tsx"
 import { Clients, Locks } from "./Processes.tsx"
 import { link, type Params, useRoute, type View } from "./route.ts"
 import { guardClicks } from "./steady.ts"
@@ -99,6 +100,7 @@ const Content = ({ params, status, view }: Props) => {
 
 const App = () => {
   const route = useRoute()
+  useLayoutEffect(() => notify(undefined), [route])
   const { problem, value: status } = usePoll("status", (admin) =>
     Effect.tap(admin["Admin.status"](), ({ nowMillis }) => Effect.sync(() => setStoreTime(nowMillis)))
   )
@@ -148,7 +150,7 @@ addEventListener("keydown", (event) => {
   search.select()
 })
 
-guardClicks(() => notify(unchanged("What you clicked had only just appeared or moved.")))
+guardClicks(notifyOfIgnoredClick)
 
 const root = document.getElementById("app")!
 root.replaceChildren()

@@ -1,9 +1,10 @@
 /** The pieces that all views of the dashboard use. Stored values only ever become text, never markup. */
 import type { ComponentChildren } from "preact"
 import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks"
-import { type CallResult, type Call, call, notResponding } from "./client.ts"
+import { causesOf } from "../src/protocol/operators/AdminResponses.ts"
+import { askOnce, type CallResult, type Call, call, loginEnded, notResponding, refreshed } from "./client.ts"
 import { relative, shortIds, time } from "./format.ts"
-import { go } from "./route.ts"
+import { go, link, type Params, type View } from "./route.ts"
 
 type Children = { readonly children?: ComponentChildren }
 
@@ -15,10 +16,23 @@ export const Badge = ({ children, tone = "plain" }: Children & { readonly tone?:
 
 export const Empty = ({ children }: Children) => <p class="empty">{children}</p>
 
+/** The page stays after its login only for unsaved work, which a login in this tab would lose. */
+const LoginLink = () => (
+  <>
+    {"\n"}
+    To keep what you have typed,{" "}
+    <a href="login" target="_blank">
+      log in again in a new tab
+    </a>
+    , and come back.
+  </>
+)
+
 export const Alert = ({ children, tone = "bad" }: Children & { readonly tone?: Tone }) =>
   children === undefined ? null : (
     <p role={tone === "bad" ? "alert" : "status"} class={`alert ${tone}`}>
       {children}
+      {children === loginEnded && <LoginLink />}
     </p>
   )
 
@@ -64,6 +78,17 @@ export const Short = ({ text }: { readonly text: string }) => <span title={text}
 /** For a column of the class `id`, which runs from right to left. */
 export const Id = ({ id }: { readonly id: string }) => <bdi title={id}>{shortIds(id)}</bdi>
 
+/** The message of a failure with its root cause first, because a list cuts off the rest. */
+export const Causes = ({ failure, isExpected = false }: { failure: string | undefined; isExpected?: boolean }) => {
+  const [root, ...outer] = causesOf(failure)
+  return (
+    <span class={isExpected ? "muted" : "bad"} title={failure}>
+      {root}
+      {outer.length > 0 && <span class="muted"> · {outer.join(" · ")}</span>}
+    </span>
+  )
+}
+
 export interface Column<A> {
   readonly title: string
   readonly cell: (row: A) => ComponentChildren
@@ -80,10 +105,12 @@ interface TableProps<A> {
   readonly empty: ComponentChildren
 }
 
-/** A click anywhere in a row follows its link, unless it selects text or hits a control. */
+const hasSelection = (): boolean => getSelection()?.isCollapsed === false
+
+/** A click anywhere in a row follows its link, unless it selects text, or hits a control or a question of that row. */
 const followRow = (to: string) => (event: MouseEvent) => {
-  const isControl = event.target instanceof Element && event.target.closest("a, button, dialog") !== null
-  if (!isControl && getSelection()?.isCollapsed !== false) go(to)
+  const isControl = event.target instanceof Element && event.target.closest("tr :is(a, button, dialog)") !== null
+  if (!isControl && !hasSelection()) go(to)
 }
 
 export const Table = <A,>({ columns, empty, keyOf, linkOf, rows }: TableProps<A>) =>
@@ -140,6 +167,28 @@ export const Pages = ({ first, next }: { readonly first: string | undefined; rea
       )}
     </nav>
   )
+
+/** Where a page of a list is, and the cursor of the next one. */
+export interface Page {
+  readonly view: View
+  readonly here: Params
+  readonly next: string | undefined
+}
+
+/** One page of a list. `empty` speaks of the whole list, so a later page that has lost its rows does not show it. */
+export const PagedTable = <A,>({ empty, here, next, view, ...table }: TableProps<A> & Page) => {
+  const to = (cursor: string | undefined) => link(view, { ...here, cursor })
+  const isBeyondEnd = here.cursor !== undefined && next === undefined
+  return (
+    <>
+      <Table
+        {...table}
+        empty={isBeyondEnd ? "This page has no more rows. The list may have some on earlier pages." : empty}
+      />
+      <Pages first={here.cursor && to(undefined)} next={next && to(next)} />
+    </>
+  )
+}
 
 export interface Tab {
   readonly title: string
@@ -212,40 +261,69 @@ export const Facts = ({ facts }: { readonly facts: Readonly<Record<string, Compo
 
 export type Message = { readonly text: string; readonly tone: Tone }
 
-const listeners = new Set<(message: Message | undefined) => void>()
-let timer: ReturnType<typeof setTimeout> | undefined
-
-/** Tells what a button has done. All but good news stays until the next message, or a click. */
-export const notify = (message: Message | undefined): void => {
-  clearTimeout(timer)
-  for (const listener of listeners) listener(message)
-  if (message?.tone === "good") timer = setTimeout(() => notify(undefined), 6_000)
+/** What the last button has done, and whether a click has been ignored since. */
+interface Notices {
+  readonly outcome?: Message | undefined
+  readonly hasIgnoredClick?: boolean
 }
 
+/** News and warnings describe a state that passes. An error stays until the person goes on. */
+const noticeMillis = { good: 6_000, plain: 6_000, warn: 15_000 }
+
+const listeners = new Set<(notices: Notices) => void>()
+let notices: Notices = {}
+let timer: ReturnType<typeof setTimeout> | undefined
+
+const show = (next: Notices): void => {
+  clearTimeout(timer)
+  notices = next
+  for (const listener of listeners) listener(next)
+  const tone = next.outcome?.tone ?? "plain"
+  if (tone !== "bad" && (next.outcome ?? next.hasIgnoredClick)) timer = setTimeout(() => show({}), noticeMillis[tone])
+}
+
+/** Tells what a button has done. The next action, another view or panel, and a click on the notice end it. */
+export const notify = (outcome: Message | undefined): void => show(outcome === undefined ? {} : { ...notices, outcome })
+
+/** The click may be the second one on a button, so this stands beside the outcome of the first, whichever comes first. */
+export const notifyOfIgnoredClick = (): void => show({ ...notices, hasIgnoredClick: true })
+
 export const Notice = () => {
-  const [message, setMessage] = useState<Message>()
+  const [{ hasIgnoredClick, outcome }, setNotices] = useState<Notices>({})
   useEffect(() => {
-    listeners.add(setMessage)
-    return () => void listeners.delete(setMessage)
+    listeners.add(setNotices)
+    return () => void listeners.delete(setNotices)
   }, [])
   return (
-    <output class="notice" onClick={() => notify(undefined)}>
-      {message && <span class={message.tone}>{message.text}</span>}
+    <output class="notice" onClick={() => hasSelection() || notify(undefined)}>
+      {outcome && <span class={outcome.tone}>{outcome.text}</span>}
+      {hasIgnoredClick && (
+        <span class="muted">Your last click was ignored: its target had only just appeared or moved.</span>
+      )}
     </output>
   )
 }
 
-export interface ActionProps<A> extends Children {
+/** What a button does. */
+export interface Deed<A> {
   readonly run: Call<A>
   /** Tells what the call has done. A plain text is good news. */
   readonly done: (result: A) => string | Message
   /** Asks this first. It must name the target. "Yes" does what `run` did when the question was asked. */
   readonly confirm?: string | undefined
+}
+
+export interface ButtonProps extends Children {
   /** What the button does to what, as JSON. A change withdraws the question. Default: `confirm`. */
   readonly target?: unknown
   readonly disabled?: boolean | undefined
   readonly class?: string
 }
+
+export type ActionProps<A> = ButtonProps & Deed<A>
+
+/** For a question that needs a count. `count` returns the deed, or why there is nothing to do. */
+type CountingProps<A> = ButtonProps & { readonly count: Call<Deed<A> | Message> }
 
 /** For a call that has found its target changed or gone. */
 export const unchanged = (why: string): Message => ({ text: `${why} Nothing was changed.`, tone: "warn" })
@@ -271,35 +349,56 @@ const Question = ({ answer, text, ...props }: QuestionProps) => (
   </dialog>
 )
 
+const outcomeOf = <A,>({ problem, value }: CallResult<A>, done: Deed<A>["done"]): Message => {
+  if (problem === notResponding)
+    return { text: `${problem}. The change may have been made, so look before you repeat it.`, tone: "bad" }
+  const outcome = problem === undefined ? done(value!) : ({ text: problem, tone: "bad" } as const)
+  return typeof outcome === "string" ? { text: outcome, tone: "good" } : outcome
+}
+
 /** A button that changes the store. `steady.ts` guards it against clicks that were meant for something else. */
-export const Action = <A,>(props: ActionProps<A>) => {
-  const target = JSON.stringify(props.target ?? props.confirm ?? "")
-  const [isBusy, setBusy] = useState(false)
-  const [asked, setAsked] = useState<ActionProps<A>>()
-  const isAsking = useRef(false)
-  const ask = (question: ActionProps<A> | undefined) => {
-    isAsking.current = question !== undefined
-    setAsked(question)
+export const Action = <A,>(props: ActionProps<A> | CountingProps<A>) => {
+  const target = JSON.stringify(props.target ?? ("confirm" in props && props.confirm))
+  const [work, setWork] = useState<"Counting…" | "Working…">()
+  const [asked, setAsked] = useState<Deed<A>>()
+  /** Set from the click until the answer. */
+  const asking = useRef<AbortController>(undefined)
+  const endQuestion = () => {
+    asking.current?.abort()
+    asking.current = undefined
+    setAsked(undefined)
   }
   useLayoutEffect(
     () => () => {
-      if (!isAsking.current) return
-      ask(undefined)
+      if (asking.current === undefined) return
+      endQuestion()
       notify(unchanged("The question was withdrawn, because its subject has changed."))
     },
     [target]
   )
-  const start = async ({ done, run }: ActionProps<A>) => {
-    setBusy(true)
-    const { problem, value } = await call(run)
-    setBusy(false)
-    if (problem === notResponding)
-      return notify({ text: `${problem}. The change may have been made, so look before you repeat it.`, tone: "bad" })
-    const message = problem === undefined ? done(value!) : ({ text: problem, tone: "bad" } as const)
-    notify(typeof message === "string" ? { text: message, tone: "good" } : message)
+  const start = async ({ done, run }: Deed<A>) => {
+    notify(undefined)
+    setWork("Working…")
+    notify(outcomeOf(await call(run), done))
+    // Until then the page shows the old state, and a second click would repeat the call.
+    await refreshed()
+    setWork(undefined)
+  }
+  const press = async () => {
+    if (!("count" in props) && props.confirm === undefined) return start(props)
+    notify(undefined)
+    const { signal } = (asking.current = new AbortController())
+    if (!("count" in props)) return setAsked(props)
+    setWork("Counting…")
+    const { problem, value } = await askOnce(props.count, signal)
+    setWork(undefined)
+    if (signal.aborted) return
+    if (value !== undefined && "run" in value) return setAsked(value)
+    endQuestion()
+    notify(value ?? { text: problem!, tone: "bad" })
   }
   const answer = (isYes: boolean) => {
-    ask(undefined)
+    endQuestion()
     if (isYes) void start(asked!)
   }
   return (
@@ -308,13 +407,13 @@ export const Action = <A,>(props: ActionProps<A>) => {
         type="button"
         class={props.class}
         // The end of the work is a change, too.
-        data-target={`${isBusy} ${target}`}
-        disabled={isBusy || props.disabled}
-        onClick={() => (props.confirm === undefined ? start(props) : ask(props))}
+        data-target={`${work === "Working…"} ${target}`}
+        disabled={work === "Working…" || props.disabled}
+        onClick={work === undefined ? press : undefined}
       >
-        {isBusy ? "Working…" : props.children}
+        {work ?? props.children}
       </button>
-      {asked && <Question text={asked.confirm!} class={asked.class ?? "primary"} answer={answer} />}
+      {asked && <Question text={asked.confirm!} class={props.class ?? "primary"} answer={answer} />}
     </>
   )
 }

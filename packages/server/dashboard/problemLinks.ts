@@ -27,6 +27,6 @@ export const linkOf = (
     return link("jobs", { queue: collection, state: list, name: subject === "job" ? name : undefined, job: item })
   if (!collections.some((each) => each.name === collection)) return link("overview")
   if (subject === "subscription")
-    return link("data", { name: collection, section: list, search: list && name, message: item })
+    return link("data", { name: collection, section: list, subscription: list && name, message: item })
   return link("data", { name: collection, section: ["queue", "space"].includes(subject) ? list : undefined })
 }

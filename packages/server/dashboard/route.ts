@@ -29,6 +29,7 @@ type Name =
   | "value"
   | "error"
   | "group"
+  | "subscription"
   | "span"
   | "key"
 
@@ -48,6 +49,9 @@ const read = (): { readonly view: string; readonly params: Params } => {
 
 /** What a person must confirm before the address changes. */
 let leaveQuestion: string | undefined
+
+/** Unsaved work keeps the page as it is, without a question. */
+export const reloadUnlessUnsaved = (): void => void (leaveQuestion === undefined && location.reload())
 
 /** While there is a `question`, the page asks it before it shows anything else, reloads or closes. */
 export const useLeaveQuestion = (question: string | undefined): void =>

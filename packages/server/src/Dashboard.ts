@@ -17,7 +17,6 @@ import * as Record from "effect/Record"
 import * as Stream from "effect/Stream"
 import * as HttpIncomingMessage from "effect/http/HttpIncomingMessage"
 import * as HttpRouter from "effect/http/HttpRouter"
-import type { HttpServerRequest } from "effect/http/HttpServerRequest"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import * as RpcSerialization from "effect/rpc/RpcSerialization"
 import * as RpcServer from "effect/rpc/RpcServer"
@@ -27,7 +26,7 @@ import { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import { checkOptions, untraced } from "@weft/domain/internal/client"
 import { handlersFor, makeShared } from "./admin/handlers.ts"
-import { type LoginOptions, makeLogin } from "./admin/login.ts"
+import { endsWithSlash, type LoginOptions, makeLogin, redirectToDashboard } from "./admin/login.ts"
 import { showLoginLink } from "./admin/loginLink.ts"
 import { headers } from "./admin/loginPage.ts"
 import { OwnHandles } from "./admin/maps.ts"
@@ -188,6 +187,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
         )
       yield* prefixedRouter.add("GET", "/login", form)
       yield* prefixedRouter.add("POST", "/login", login)
+      yield* prefixedRouter.add("GET", "/logout", redirectToDashboard)
       yield* prefixedRouter.add("POST", "/logout", logout)
       yield* prefixedRouter.add("POST", "/rpc", call("post"))
       yield* prefixedRouter.add("GET", "/rpc", call("socket"))
@@ -195,7 +195,7 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
         const file = HttpServerResponse.text(text, { contentType, headers })
         const respond = guard(path === "/" ? 200 : 401, () => Effect.succeed(file))
         yield* prefixedRouter.add("GET", path, (request) =>
-          path === "/" && lacksSlash(request) ? Effect.succeed(toFolder(folder)) : respond(request)
+          path === "/" && !endsWithSlash(request) ? Effect.succeed(toFolder(folder)) : respond(request)
         )
       }
       if (madeToken !== undefined) yield* showLoginLink(folder, madeToken)
@@ -203,9 +203,5 @@ export const routes = (options: Options = {}): Layer.Layer<never, StoreError, Ba
   )
 }
 
-/**
- * The dashboard's links are relative, so that they also work behind a proxy. They need a URL that ends with a slash.
- */
-const lacksSlash = ({ originalUrl }: HttpServerRequest): boolean => !/^[^?]*\/(\?|$)/.test(originalUrl)
-
+/** The dashboard's links are relative, so that they also work behind a proxy. They need a URL that ends with a slash. */
 const toFolder = (folder: string) => HttpServerResponse.redirect(`./${folder.split("/").at(-1)}/`)

@@ -48,14 +48,14 @@ const withDeadUploads = async (start: Start) => {
 }
 
 /**
- * Uses what is at the middle of `target`, right after `text` has left the page. This runs in the page, so it is in time
+ * Uses what is at the middle of `target`, right after `text` has left the view. This runs in the page, so it is in time
  * however slow the test is.
  */
-const useOnceGone = async (tab: Tab, target: Locator, text: string, how: "touch" | "key") => {
+const useOnceGone = async (tab: Tab, target: Locator, text: string, how: "touch" | "key", within = "main") => {
   const { height, width, x, y } = (await target.boundingBox())!
   await tab.evaluate(`void (window.used = new Promise((resolve) => {
     const observer = new MutationObserver(() => {
-      if (document.body.textContent.includes(${JSON.stringify(text)})) return
+      if (document.querySelector("${within}").textContent.includes(${JSON.stringify(text)})) return
       observer.disconnect()
       const element = document.elementFromPoint(${x + width / 2}, ${y + height / 2})
       if (${how === "touch"}) element.dispatchEvent(new PointerEvent("pointerdown", { bubbles: true, pointerType: "touch" }))
@@ -112,13 +112,13 @@ const clicks: Suite = (start) => {
   it("a tap misses the button that a notice has just uncovered", async () => {
     const started = await withDeadUploads(start)
     const { see, service, tab } = started
-    await tab.getByRole("button", { name: "Remove" }).first().click()
+    await button(tab, "Remove").click()
     await service.runPromise(uploads.removeDeadLetters(1))
     await see("withdrawn")
     const { height, y } = (await button(tab, "Retry").boundingBox())!
     await tab.setViewportSize({ width: 1_280, height: Math.round(y + height / 2) + 40 })
-    await tab.getByRole("button", { name: "Retry", disabled: false }).nth(1).waitFor()
-    await useOnceGone(tab, button(tab, "Retry"), "withdrawn", "touch")
+    await tab.getByRole("button", { name: "Retry", exact: true, disabled: false }).nth(1).waitFor()
+    await useOnceGone(tab, button(tab, "Retry"), "withdrawn", "touch", ".notice")
     await tab.getByText("withdrawn").dispatchEvent("click")
     expect(await tab.evaluate("window.used")).toBe("Retry")
     await see(tooSoon)
@@ -213,7 +213,7 @@ const questions: Suite = (start) => {
     await service.runPromise(addDeadMails("m1"))
     await visit("jobs?queue=mails&job=m1")
     await press("Remove")
-    await see("Remove the dead job “m1” permanently?")
+    await see("Remove the dead job “m1” of mails permanently?")
     await service.runPromise(mails.retry("m1"))
     await see("The question was withdrawn")
     expect(await button(tab, "Yes").count()).toBe(0)

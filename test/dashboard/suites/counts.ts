@@ -81,7 +81,7 @@ export const counts: Suite = (start) => {
       expect(count, link).toBeGreaterThan(0)
       await tab.getByRole("heading", { name }).waitFor()
       // Of a topic's dead letters, a link shows those of one subscription.
-      const rows = Math.min(count!, pageRows) / (params.has("search") ? 2 : 1)
+      const rows = Math.min(count!, pageRows) / (params.has("subscription") ? 2 : 1)
       await eventually(() => shownList(tab), link).toMatchObject({ rows })
     }
   })
@@ -129,7 +129,7 @@ export const counts: Suite = (start) => {
     await visit("overview")
     await see('"audit": 55 dead letters')
     await follow('"mail": 2 dead letters')
-    await eventually(() => shownList(tab)).toEqual({ title: "dead 57", rows: 2 })
+    await eventually(() => shownList(tab)).toEqual({ title: "dead 2 of 57", rows: 2 })
     await follow("Show all")
     await eventually(() => shownList(tab)).toEqual({ title: "dead 57", rows: pageRows })
   })

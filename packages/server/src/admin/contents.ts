@@ -10,47 +10,19 @@ import type * as Catalog from "@weft/domain/Catalog"
 import { type Key, keysWithin } from "@weft/domain/core/keys/Key"
 import { Description, InspectItems, InspectTopics, toJsonBy } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
-import { Stamp, type Part } from "@weft/domain/Key"
+import type { Part } from "@weft/domain/Key"
 import * as Tx from "@weft/domain/Tx"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
-import {
-  type By,
-  pageRows,
-  type Row,
-  type Rows,
-  type Section as Summary
-} from "../protocol/operators/AdminResponses.ts"
+import { pageRows, type Row, type Rows, type Section as Summary } from "../protocol/operators/AdminResponses.ts"
+import { abridged } from "./abridged.ts"
 import { type Cut, truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
+import { deadSection, lettersOfTopic, lettersOfWork } from "./deadLetters.ts"
 import { listEntries } from "./mapOrders.ts"
 import { removeEntry } from "./maps.ts"
+import type { Counted, Query, Section } from "./Section.ts"
 import { newestMessages, oneMessage } from "./topics.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 import { holdersOf, type Listed, waitingIn, withHolders, type Work, type WorkOfSpace, workOfQueue } from "./work.ts"
-
-export interface Query {
-  /** The `next` cursor of the previous page. */
-  readonly cursor?: string | undefined
-  /** A prefix of keys in a map, the id of a message, or the subscription of dead letters. */
-  readonly search?: string | undefined
-  readonly timeZone?: string | undefined
-  readonly by?: By | undefined
-  readonly reverse?: boolean | undefined
-}
-
-type Counted = Pick<Summary, "count" | "hasMore">
-
-/** Reads and changes the rows of a section, such as the entries of a map or the dead letters of a queue. */
-export interface Section {
-  readonly name: string
-  /** Counts the rows. If that needs to read them, it stops after about `max`. */
-  readonly count?: ((max: number) => Read<Counted>) | undefined
-  readonly rows: (query: Query) => Read<Rows>
-  readonly retry?: ((id: string) => Read<boolean>) | undefined
-  /** With `version`, it refuses a row whose value has changed. */
-  readonly remove?: ((id: string, version?: number) => Read<boolean>) | undefined
-  /** Ends the backoffs of all rows, and returns their number. */
-  readonly retryDelayed?: Read<number> | undefined
-}
 
 const limit = pageRows
 
@@ -72,8 +44,6 @@ const keyOf = ({ key }: Catalog.Entry, id: string) => fromId(key as Schema.Codec
 
 /** The `count` of a section that has a counter. */
 const exactly = (size: Read<number>) => () => Effect.map(size, (count) => ({ count }))
-
-const isPositive = (count: number) => count > 0
 
 /**
  * Returns the sections of a collection, the most important one first. `jobs.ts` shows job queues. `holders` names the
@@ -168,9 +138,6 @@ const messagesSection = (entry: EntryOf<"DTopic">): Section => ({
   rows: ({ cursor, search }) => (search === undefined ? newestMessages(entry, cursor) : oneMessage(entry, search))
 })
 
-const stampOf = (id: string) =>
-  Effect.map(fromId(Schema.Tuple([Schema.Int, Schema.Int]), id), ([version, index]) => new Stamp(version, index))
-
 type Fields = (value: unknown) => Row["fields"]
 
 const rowBy =
@@ -192,66 +159,29 @@ const rowBy =
     }
   }
 
-const letterOf = (id: string) =>
-  Effect.map(fromId(Schema.Tuple([Schema.String, Schema.Int, Schema.Int]), id), ([subscription, version, index]) => ({
-    subscription,
-    stamp: new Stamp(version, index)
-  }))
-
-/** The dead letters of all subscriptions of a topic, or of the one that `search` names. */
-const deadOfTopic = ({ handle }: EntryOf<"DTopic">, fields: Fields): Section => {
-  const change = (method: "retryDeadLetters" | "removeDeadLetters") => (id: string) =>
-    Effect.flatMap(letterOf(id), ({ stamp, subscription }) =>
-      Effect.map(InspectTopics.deadLettersOf(handle, subscription)[method]([stamp]), isPositive)
-    )
-  return {
-    name: "dead",
-    count: (max) => InspectTopics.countDeadLetters(handle.name, max),
-    rows: Effect.fnUntraced(function* ({ cursor, search }) {
-      const after = cursor === undefined ? undefined : yield* letterOf(cursor)
-      const rows = (yield* InspectTopics.deadLetters(handle, limit + 1, after, search)).map((letter) => {
-        const [{ stamp, subscription }, row] = [letter, rowBy(fields)(letter)]
-        return {
-          ...row,
-          id: JSON.stringify([subscription, stamp.version, stamp.index]),
-          cells: { subscription, message: InspectTopics.idOf(stamp), ...row.cells }
-        }
-      })
-      return pageOf(rows)
-    }),
-    retry: change("retryDeadLetters"),
-    remove: change("removeDeadLetters")
-  }
-}
+/** The dead letters of all subscriptions of a topic. */
+const deadOfTopic = (entry: EntryOf<"DTopic">, fields: Fields): Section => ({
+  ...deadSection(lettersOfTopic(entry), rowBy(fields)),
+  count: (max) => InspectTopics.countDeadLetters(entry.name, max)
+})
 
 /** The sections that queues and tuple spaces share. */
-const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): ReadonlyArray<Section> => {
-  const { handle } = work
-  return [
-    {
-      name: "delayed",
-      rows: () => Effect.map(work.delayed(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields)))),
-      retryDelayed: handle.retryDelayed()
-    },
-    {
-      name: "leased",
-      rows: () =>
-        work.inFlight(limit + 1).pipe(
-          Effect.flatMap((found) => withHolders(found, holders)),
-          Effect.map((found) => firstPageOnly(found.map(rowBy(fields))))
-        )
-    },
-    {
-      name: "dead",
-      rows: Effect.fnUntraced(function* ({ cursor }) {
-        const after = cursor === undefined ? {} : { after: yield* stampOf(cursor) }
-        return pageOf((yield* handle.deadLetters({ limit: limit + 1, ...after })).map(rowBy(fields)))
-      }),
-      retry: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.retryDeadLetters([stamp]), isPositive)),
-      remove: (id) => Effect.flatMap(stampOf(id), (stamp) => Effect.map(handle.removeDeadLetters([stamp]), isPositive))
-    }
-  ]
-}
+const workSections = (work: Work, fields: Fields, holders: typeof holdersOf): ReadonlyArray<Section> => [
+  {
+    name: "delayed",
+    rows: () => Effect.map(work.delayed(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields)))),
+    backoffs: { count: work.backoffs, end: work.handle.retryDelayed() }
+  },
+  {
+    name: "leased",
+    rows: () =>
+      work.inFlight(limit + 1).pipe(
+        Effect.flatMap((found) => withHolders(found, holders)),
+        Effect.map((found) => firstPageOnly(found.map(rowBy(fields))))
+      )
+  },
+  deadSection(lettersOfWork(work), rowBy(fields))
+]
 
 /** Returns the tabs of a space. Unlike `spaceSections`, this need not open the space. */
 export const summarizeSpace = (
@@ -292,7 +222,7 @@ export const spaceSections = (
   holders: typeof holdersOf
 ): ReadonlyArray<Section> => {
   const fields = (tuple: unknown) =>
-    space.isWhole === true ? { value: space.toJson(tuple) } : { tuple: truncateJson(space.toJson(tuple)) }
+    space.isWhole === true ? { value: space.toJson(tuple) } : { tuple: abridged(space.toJson(tuple)) }
   const available = Effect.map(space.available(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields))))
   const takers = Effect.map(SpaceStatus.takersOf(name), (found) =>
     firstPageOnly(

@@ -12,7 +12,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Stream from "effect/Stream"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
-import { InspectCollections, InspectJobs, storeNow } from "@weft/domain/internal"
+import { InspectCollections, InspectJobs, skipMessage, storeNow } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Identity } from "../auth/Authenticator.ts"
@@ -23,7 +23,7 @@ import { AdminRpcs, maxRows, pageRows } from "../protocol/operators/AdminRpcs.ts
 import { type BulkRuns, makeBulkRuns } from "./bulkRuns.ts"
 import type { Cut } from "./columns.ts"
 import { sectionsOf, spaceSections } from "./contents.ts"
-import { changeJob, jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
+import { changeJob, countJobs, jobDetail, jobsIn, schedulesOf } from "./jobs.ts"
 import { filterOf } from "./jobSearch.ts"
 import { loadOf } from "./load.ts"
 import { watchWorkers } from "./lostWorkers.ts"
@@ -48,7 +48,7 @@ import {
   withoutPatterns
 } from "./Viewer.ts"
 import { holdersOf, workOfSpace } from "./work.ts"
-import { changeExecution, executionDetail, hasStartedAt, pageOf, shortened } from "./workflows.ts"
+import { changeExecution, countOfKey, executionDetail, hasStartedAt, pageOf, shortened } from "./workflows.ts"
 import { watchWrites } from "./writeProblems.ts"
 import { denied, invalidInput } from "@weft/domain/internal/errors"
 
@@ -77,6 +77,12 @@ type Shared = Effect.Success<typeof makeShared>
 /** Adds `seenAt` to a response. It comes first, so the response counts all that a bulk action with it can change. */
 const dated = <A extends object>({ now }: Shared, read: Read<A>) =>
   Effect.zipWith(now, read, (seenAt, found) => ({ ...found, seenAt }))
+
+const counted = (shared: Shared, read: Read<number>) =>
+  dated(
+    shared,
+    Effect.map(read, (count) => ({ count }))
+  )
 
 const status = Effect.fnUntraced(function* (shared: Shared, viewer: Viewer) {
   const { asServer, lostWorkers, storeName, storeProblems } = shared
@@ -149,6 +155,8 @@ const jobHandlers = (
       Effect.flatMap(withNames(queue), ([found, nameOf]) => dated(shared, jobsIn(found, page, nameOf))).pipe(
         revealIf(reveal)
       ),
+    "Admin.countJobs": ({ queue, reveal, ...selection }: Payload<"Admin.countJobs">) =>
+      Effect.flatMap(open(queue), (found) => counted(shared, countJobs(found, selection))).pipe(revealIf(reveal)),
     "Admin.job": ({ id, queue, reveal }: Payload<"Admin.job">) =>
       Effect.flatMap(withNames(queue), ([found, nameOf]) => jobDetail(found, id, nameOf, deaths)).pipe(
         revealIf(reveal)
@@ -208,6 +216,8 @@ const workflowHandlers = (
   }),
   "Admin.releaseStalled": ({ queue, release, ...request }: Payload<"Admin.releaseStalled">) =>
     bulk.run(request, () => Effect.flatMap(open(queue, "write"), (found) => Workflows.releaseAll(found, release))),
+  "Admin.countOfKey": ({ key, queue }: Payload<"Admin.countOfKey">) =>
+    Effect.flatMap(open(queue), (found) => counted(shared, countOfKey(found, key))),
   "Admin.interruptKey": ({ key, queue, ...request }: Payload<"Admin.interruptKey">) =>
     bulk.run(request, () =>
       Effect.flatMap(open(queue, "write"), (found) =>
@@ -237,23 +247,50 @@ const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onl
     )
 })
 
-const sectionChanges = (shared: Shared, bulk: BulkRuns, viewer: Read<Viewer>) => ({
-  "Admin.change": Effect.fnUntraced(function* ({ action, collection, id, section, version }: Payload<"Admin.change">) {
-    const change = (yield* sectionOf(shared, yield* viewer, { collection, section }, "write"))[action]
-    return yield* (
-      change?.(id, version) ?? invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
-    )
-  }),
-  "Admin.retryDelayed": ({ collection, ...request }: Payload<"Admin.retryDelayed">) =>
-    bulk.run(
-      request,
-      Effect.fnUntraced(function* () {
-        // Only queues and tuple spaces have this section.
-        const { retryDelayed } = yield* sectionOf(shared, yield* viewer, { collection, section: "delayed" }, "write")
-        return yield* retryDelayed!
-      })
-    )
-})
+const sectionHandlers = (shared: Shared, bulk: BulkRuns, viewer: Read<Viewer>) => {
+  const open = (collection: string, section: string, access: "read" | "write" = "read", cut?: Cut) =>
+    Effect.flatMap(viewer, (v) => sectionOf(shared, v, { collection, section }, access, cut))
+  // Each section of these names has this part.
+  const backoffs = (name: string, access?: "write") => Effect.map(open(name, "delayed", access), (it) => it.backoffs!)
+  const letters = (name: string, access?: "write") => Effect.map(open(name, "dead", access), (it) => it.letters!)
+  return {
+    "Admin.rows": ({ collection, section, reveal, ...query }: Payload<"Admin.rows">) =>
+      Effect.flatMap(open(collection, section), ({ rows }) => dated(shared, rows(query))).pipe(revealIf(reveal)),
+    "Admin.row": ({ collection, id, reveal, section, ...query }: Payload<"Admin.row">) =>
+      open(collection, section, "read", { isWhole: true }).pipe(
+        Effect.flatMap(
+          ({ row, rows }) => row?.(id) ?? Effect.map(rows(query), (page) => page.rows.find((each) => each.id === id))
+        ),
+        Effect.map((found) => found ?? null),
+        revealIf(reveal)
+      ),
+    "Admin.change": Effect.fnUntraced(function* ({
+      action,
+      collection,
+      id,
+      section,
+      version
+    }: Payload<"Admin.change">) {
+      const change = (yield* open(collection, section, "write"))[action]
+      return yield* (
+        change?.(id, version) ??
+        invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
+      )
+    }),
+    "Admin.countLetters": ({ collection, reveal, search }: Payload<"Admin.countLetters">) =>
+      Effect.flatMap(letters(collection), ({ count }) => counted(shared, count(search))).pipe(revealIf(reveal)),
+    "Admin.changeLetters": ({ action, collection, reveal, search, ...request }: Payload<"Admin.changeLetters">) =>
+      bulk.run(request, (report) =>
+        Effect.flatMap(letters(collection, "write"), ({ change }) => change(action, search, report)).pipe(
+          revealIf(reveal)
+        )
+      ),
+    "Admin.countBackoffs": ({ collection }: Payload<"Admin.countBackoffs">) =>
+      Effect.flatMap(backoffs(collection), ({ count }) => counted(shared, count)),
+    "Admin.retryDelayed": ({ collection, ...request }: Payload<"Admin.retryDelayed">) =>
+      bulk.run(request, () => Effect.flatMap(backoffs(collection, "write"), ({ end }) => end))
+  }
+}
 
 interface Settings {
   readonly isReadOnly: boolean
@@ -280,6 +317,7 @@ const handlersWith = (shared: Shared, bulk: BulkRuns, identity: Identity, { hasL
     Effect.flatMap(viewer, (v) => open(v, name, access))
   const jobs = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DJobs"))
   const map = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DMap"))
+  const topic = (name: string, access?: "write") => Effect.flatMap(openAny(name, access), ofKind("DTopic"))
   const workflow = (name: string, access?: "write") =>
     Effect.flatMap(jobs(name, access), (it) => workflowOf(shared, it))
   const onlyAdministrators =
@@ -294,22 +332,9 @@ const handlersWith = (shared: Shared, bulk: BulkRuns, identity: Identity, { hasL
     "Admin.progress": ({ bulkId }) => Effect.sync(() => bulk.progressOf(bulkId)),
     ...workflowHandlers(shared, bulk, workflow),
     "Admin.collections": ({ names }) => Effect.flatMap(viewer, (v) => collectionsOf(v, names)),
-    "Admin.rows": ({ collection, section, reveal, ...query }) =>
-      viewer.pipe(
-        Effect.flatMap((v) => sectionOf(shared, v, { collection, section }, "read")),
-        Effect.flatMap(({ rows }) => dated(shared, rows(query))),
-        revealIf(reveal)
-      ),
-    "Admin.row": ({ cursor, id, reveal, search, ...address }) =>
-      viewer.pipe(
-        Effect.flatMap((v) => sectionOf(shared, v, address, "read", { isWhole: true })),
-        Effect.flatMap(({ rows }) => rows({ cursor, search })),
-        Effect.map(({ rows }) => rows.find((row) => row.id === id) ?? null),
-        revealIf(reveal)
-      ),
     "Admin.searchEntries": ({ collection, cursor, reveal, ...search }) =>
       Effect.flatMap(map(collection), (found) => searchStepOf(found, search, cursor)).pipe(revealIf(reveal)),
-    ...sectionChanges(shared, bulk, viewer),
+    ...sectionHandlers(shared, bulk, viewer),
     "Admin.entry": Effect.fnUntraced(function* ({ collection, id, reveal }) {
       const entry = yield* Effect.flatMap(map(collection), (found) => entryOf(found, id)).pipe(revealIf(reveal))
       return entry === null || mayWrite(yield* viewer, collection)
@@ -325,8 +350,9 @@ const handlersWith = (shared: Shared, bulk: BulkRuns, identity: Identity, { hasL
           withOutcome ? Effect.succeed({ refusal: error.reason.message, path }) : Effect.fail(error)
         )
       ),
-    "Admin.subscriptions": ({ collection }) =>
-      Effect.flatMap(Effect.flatMap(openAny(collection), ofKind("DTopic")), (topic) => subscriptionsOf(topic)),
+    "Admin.subscriptions": ({ collection }) => Effect.flatMap(topic(collection), (found) => subscriptionsOf(found)),
+    "Admin.skipMessage": ({ collection, id, subscription }) =>
+      Effect.flatMap(topic(collection, "write"), ({ handle }) => skipMessage(handle, subscription, id)),
     "Admin.locks": () => Effect.flatMap(viewer, (v) => asServer(locks(v))),
     "Admin.clients": () => Effect.flatMap(viewer, (v) => asServer(clients(v, maxRows))),
     "Admin.endSession": (p) => Effect.flatMap(viewer, (v) => endSession(v, p.session, p)),

@@ -15,8 +15,9 @@ import { InspectCollections, InspectJobs, storedCron, toJsonBy } from "@weft/dom
 import { JobSchemas } from "@weft/domain/internal/client"
 import * as Tx from "@weft/domain/Tx"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
-import { maxRows, pageRows, phaseOf, sizeOfList } from "../protocol/operators/AdminResponses.ts"
-import { truncateJson, fromId } from "./columns.ts"
+import { maxCounted, maxRows, pageRows, phaseOf, sizeOfList } from "../protocol/operators/AdminResponses.ts"
+import { abridged } from "./abridged.ts"
+import { fromId } from "./columns.ts"
 import { filterOf, hasSearch, type JobSelection } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
 import { showOutput } from "./secrets.ts"
@@ -78,9 +79,6 @@ export const cursorOf = (job: DJobs.Job<unknown>): string => {
 export const jobAt = (cursor: string | undefined) =>
   cursor === undefined ? Effect.undefined : fromId(Position, cursor)
 
-/** The first page of a search counts its matches, up to this many. */
-const maxCounted = 1_000
-
 /**
  * Returns the first jobs that match, and whether more follow. `list` returns fewer jobs than the limit if they are
  * large, so a short page does not mean the end. A second read finds that out.
@@ -131,9 +129,25 @@ export const jobsIn = Effect.fnUntraced(function* (
   const { jobs, ...page } = yield* selection.list === "failing" && !hasSearch(selection)
     ? failingPage(queue, cursor)
     : matchingPage(queue, selection, cursor)
-  const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: truncateJson(row.value) }))
+  const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: abridged(row.value) }))
   const size = sizeOfList(yield* InspectJobs.summary(queue.name), selection.list)
   return { ...page, jobs: rows, size } satisfies Responses.Jobs
+})
+
+/** Returns how many jobs a bulk action would change. It leaves schedules, and the jobs that only may match. */
+export const countJobs = Effect.fnUntraced(function* (queue: Queue, selection: JobSelection) {
+  if (!hasSearch(selection) && selection.list !== "planned")
+    return sizeOfList(yield* InspectJobs.summary(queue.name), selection.list)
+  const filter = yield* filterOf(queue, selection)
+  const isChanged = (job: DJobs.Job<unknown>) => !job.repeats && !("where" in filter && job.unreadable !== undefined)
+  let count = 0
+  let after: DJobs.Job<unknown> | undefined
+  do {
+    const jobs = yield* queue.handle.list(filter, { after, limit: maxCounted })
+    count += jobs.filter(isChanged).length
+    after = jobs.at(-1)
+  } while (after !== undefined)
+  return count
 })
 
 export const attemptsOf = (failures: ReadonlyArray<DJobs.Failure>, nameOf: NameOf): ReadonlyArray<Responses.Attempt> =>
@@ -217,7 +231,7 @@ export const schedulesOf = ({ handle, toJson }: Queue, after: string | undefined
     schedules: found.slice(0, pageRows).map((each) => ({
       ...Struct.pick(each, ["id", "nextMillis", "lastJob", "skipped"]),
       times: textOfTimes(each),
-      value: Option.getOrUndefined(Option.map(each.value, (value) => truncateJson(toJson(value))))
+      value: Option.getOrUndefined(Option.map(each.value, (value) => abridged(toJson(value))))
     })),
     next: found.length > pageRows ? found[pageRows - 1]!.id : undefined
   }))

@@ -74,7 +74,9 @@ const cookieOptions = (request: HttpServerRequest) =>
 const addressOf = ({ headers, remoteAddress }: HttpServerRequest, { proxy }: ProxyOptions) =>
   (proxy === undefined ? undefined : reportedAddress(headers, proxy)) ?? Option.getOrUndefined(remoteAddress)
 
-const redirectToDashboard = HttpServerResponse.redirect("./", { status: 303 })
+export const endsWithSlash = ({ originalUrl }: HttpServerRequest): boolean => /^[^?]*\/(\?|$)/.test(originalUrl)
+
+export const redirectToDashboard = HttpServerResponse.redirect("./", { status: 303 })
 
 /**
  * The time by which logins expire. It comes from the process's own clock, not the store's: an error of some minutes
@@ -194,7 +196,7 @@ export const makeLogin = (
           authenticator.identify(upgradedSocket, (hash) => cookies.isValid(cookieIn(request), hash, now))
         ),
         {
-          onFailure: () => Effect.succeed(loginPage(status)),
+          onFailure: () => Effect.succeed(loginPage(status, cookieIn(request) === "" ? "" : "Your login has ended.")),
           onSuccess: (caller) =>
             admits(caller.user)
               ? respond(request, caller)
@@ -212,6 +214,10 @@ export const makeLogin = (
     })
   )
 
-  const form = fromThisDashboard(() => Effect.succeed(loginPage(200)))
+  const form = fromThisDashboard((request) => {
+    // The form posts to a relative address, which a slash at the end would change.
+    if (endsWithSlash(request)) return Effect.succeed(HttpServerResponse.redirect("../login"))
+    return Effect.succeed(authenticator.needsToken ? loginPage(200) : redirectToDashboard)
+  })
   return { guard, form, login: fromThisDashboard(makeLoginHandler(authenticator, cookies, refused, options)), logout }
 }

@@ -4,15 +4,15 @@
  * *viewer*, the person who asks, has no permission for.
  */
 import * as Effect from "effect/Effect"
-import { electionTree, modesRoot, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
+import { electionTree, mutexTree } from "@weft/domain/core/locks/CoordinationCells"
 import { claimOf } from "@weft/domain/core/locks/LockRules"
-import { type CleanupAction, clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
+import { clientUserOf, userOf } from "@weft/domain/core/sessions/SessionCells"
 import { endSession as end, InspectProcesses } from "@weft/domain/internal"
 import { denied } from "@weft/domain/internal/errors"
 import { Store } from "@weft/domain/Store"
 import { lockPath } from "./lockPaths.ts"
 import { type Client, type LockRequest, maxRows } from "../protocol/operators/AdminResponses.ts"
-import { may, type Read, type Viewer } from "./Viewer.ts"
+import { administrator, may, type Read, type Viewer } from "./Viewer.ts"
 
 /** Whether the viewer has the permission for the lock or the coordination primitive of a request. */
 export const maySee = (viewer: Viewer, { isTree, path, tree }: InspectProcesses.LockRequest): boolean => {
@@ -78,18 +78,19 @@ export const processNames: Read<NameOf> = Effect.map(InspectProcesses.sessions, 
 
 const userOfSession = (session: string) => userOf(session) ?? clientUserOf(session)
 
-/** A take that waits for a tuple and a party at a barrier have tickets, too, but ask for no lock. */
-const isLockRequest = (action: CleanupAction): boolean =>
-  action.kind === "unlock" || (action.kind === "ticket" && action.prefix.startsWith(modesRoot))
-
-const clientOf = ({ leaseMillis, name, session }: InspectProcesses.Process): Read<Client> =>
+/** `requests` are those of this process. */
+const clientOf = (
+  { leaseMillis, name, session }: InspectProcesses.Process,
+  requests: ReadonlyArray<LockRequest> = []
+): Read<Client> =>
   Effect.map(InspectProcesses.holdingsOf(session, maxRows), (held) => ({
     name: name ?? shortId(session),
     user: userOfSession(session),
     session,
     leaseMillis,
     queues: held.flatMap((action) => (action.kind === "jobs" ? [action.name] : [])),
-    locks: held.filter(isLockRequest).length,
+    locks: requests.filter(({ state }) => state === "holds").length,
+    waits: requests.filter(({ state }) => state === "waits").length,
     items: held.filter(({ kind }) => kind === "requeueItem" || kind === "requeueTuple").length
   }))
 
@@ -98,7 +99,9 @@ export const clients = Effect.fnUntraced(function* ({ user }: Viewer, limit: num
   const all = (yield* InspectProcesses.sessions)
     .filter(({ session }) => user === undefined || userOfSession(session) === user.name)
     .sort((a, b) => compare(a.name ?? `~${a.session}`, b.name ?? `~${b.session}`))
-  return { clients: yield* Effect.forEach(all.slice(0, limit), clientOf, { concurrency: 16 }), total: all.length }
+  const requests = Map.groupBy(yield* lockRequests(administrator), ({ session }) => session)
+  const withHoldings = (each: InspectProcesses.Process) => clientOf(each, requests.get(each.session))
+  return { clients: yield* Effect.forEach(all.slice(0, limit), withHoldings, { concurrency: 16 }), total: all.length }
 })
 
 export const isSpace = (storedKind: string): boolean => storedKind === "TupleSpace"

@@ -40,6 +40,8 @@ export interface Work extends Pick<Catalog.Entry, "toJson"> {
   readonly inFlight: (limit: number, after?: Key) => Read<ReadonlyArray<InFlight>>
   /** The same for those that wait for their next delivery, earliest first. */
   readonly delayed: (limit: number, after?: Key) => Read<ReadonlyArray<InFlight & Listed>>
+  /** How many backoffs `retryDelayed` would end. */
+  readonly backoffs: Read<number>
 }
 
 const delayedUnder = (base: Collection<unknown>, prefix: Key, limit: number, after: Key | undefined) =>
@@ -54,7 +56,8 @@ export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQue
   // Items that are due are listed as waiting.
   const delayed = (limit: number, after?: Key) =>
     Effect.flatMap(base.now, (now) => delayedUnder(base, prefix, limit, after ?? prefix + encodePart(now)))
-  return { handle, toJson, inFlight, delayed }
+  const backoffs = InspectItems.countBackoffs(base, prefix, (tx, item) => queueCells!.isInBackoff(tx, item))
+  return { handle, toJson, inFlight, delayed, backoffs }
 }
 
 /** The items that takes would get next. */
@@ -85,7 +88,8 @@ export const workOfSpace = Effect.fnUntraced(function* (
     toJson,
     available: (limit) => InspectItems.unexpiredListed(base, keys.tuples, limit),
     inFlight: (limit, after) => InspectItems.listed(base, keys.inFlight, limit, after),
-    delayed: (limit, after) => delayedUnder(base, keys.delayed, limit, after)
+    delayed: (limit, after) => delayedUnder(base, keys.delayed, limit, after),
+    backoffs: InspectItems.countBackoffs(base, keys.delayed, () => true)
   }
 })
 

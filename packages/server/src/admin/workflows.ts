@@ -9,7 +9,8 @@ import * as Workflows from "@weft/domain/internal/Workflows"
 import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
-import { maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
+import { causesOf, maxCounted, maxRows, pageRows } from "../protocol/operators/AdminResponses.ts"
+import { abridged } from "./abridged.ts"
 import { truncateJson } from "./columns.ts"
 import { attemptsOf, cursorOf, jobAt } from "./jobs.ts"
 import type { NameOf } from "./processes.ts"
@@ -34,6 +35,18 @@ export const executionsIn = Effect.fnUntraced(function* (
   if (state === "ended") return shownPage(yield* Workflows.ended(workflow, { cursor, limit }))
   const { last, rows } = yield* Workflows.unended(workflow, state, { after: yield* jobAt(cursor), limit })
   return shownPage({ rows, next: last && cursorOf(last) })
+})
+
+/** Returns how many executions of an open key have not ended. */
+export const countOfKey = Effect.fnUntraced(function* (workflow: Workflows.Found, key: string) {
+  let count = 0
+  let cursor: string | undefined
+  do {
+    const { next, rows } = yield* Workflows.ofKey(workflow, key, { cursor, limit: maxCounted })
+    count += rows.length
+    cursor = next
+  } while (cursor !== undefined)
+  return count
 })
 
 /** Returns the id that Effect gives to the execution with this idempotency key. */
@@ -100,7 +113,7 @@ export const hasStartedAt = (workflow: Workflows.Found, id: string, millis: numb
 
 /** Reorders a failure message so that its innermost cause comes first. The outer messages follow on a second line. */
 export const causeFirst = (failure: string | undefined) => {
-  const [cause, ...outer] = failure?.split(", caused by ").reverse() ?? []
+  const [cause, ...outer] = causesOf(failure)
   return outer.length === 0 ? cause : `${cause}\n${outer.join(". ")}`
 }
 
@@ -110,7 +123,11 @@ const truncateIfPresent = (json: Responses.Execution["payload"]) =>
 /** Returns a page of executions for the dashboard, with long payloads truncated. */
 export const pageOf = (workflow: Workflows.Found, selection: Selection, cursor: string | undefined) =>
   Effect.map(executionsIn(workflow, selection, cursor, pageRows), ({ next, rows }) => ({
-    rows: rows.map((row) => ({ ...row, payload: truncateIfPresent(row.payload), failure: causeFirst(row.failure) })),
+    rows: rows.map((row) => ({
+      ...row,
+      payload: row.payload && abridged(row.payload),
+      failure: causeFirst(row.failure)
+    })),
     next
   }))
 

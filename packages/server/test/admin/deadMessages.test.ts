@@ -74,7 +74,7 @@ test("the dashboard lists those of all subscriptions in pages, and only a writer
     ...Array.from("abc", () => ({ subscription: "mail", deliveries: 1, error: "syntax error" }))
   ])
   expect(JSON.stringify(rows)).not.toContain("hunter2")
-  const ofMail = yield* ada["Admin.rows"]({ ...dead, search: "mail" })
+  const ofMail = yield* ada["Admin.rows"]({ ...dead, letterSearch: { subscription: "mail" } })
   expect(ofMail.rows).toEqual(rows.slice(60))
   // A slow machine makes "mail" overdue. The failures that its server reports meanwhile add no problem.
   const { problems } = yield* ada["Admin.status"]()

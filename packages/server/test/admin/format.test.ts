@@ -1,7 +1,8 @@
 /** How the dashboard writes values in its tables. */
 import { expect, it } from "vitest"
 import { fieldOrder } from "../../dashboard/fieldOrder.ts"
-import { inList, shortIds, summary } from "../../dashboard/format.ts"
+import { inList, shortIds } from "../../dashboard/format.ts"
+import { summary } from "../../dashboard/naming.ts"
 import { isSystem, labelOf } from "../../dashboard/lists.ts"
 
 it("lists of jobs are named after the states of the API", () => {

@@ -163,6 +163,16 @@ export const delayedRanges = (base: Collection<unknown>, cells: QueueCells) =>
     return { due: { start: cells.delayed, end: dueEnd }, later: { start: dueEnd, end: prefixEnd(cells.delayed) } }
   })
 
+/** Counts all delayed items or tuples under `prefix` that `retryDelayed` would move up. */
+export const countBackoffs = Effect.fnUntraced(function* (
+  base: Collection<unknown>,
+  prefix: Key,
+  isInBackoff: (tx: TxView, item: Item) => boolean
+): Effect.fn.Return<number, StoreError, Store> {
+  const later = { start: prefixEnd(prefix + encodePart(yield* base.now)), end: prefixEnd(prefix), limit: Infinity }
+  return (yield* scan(later, (item, tx) => isInBackoff(tx, item))).found.filter(Boolean).length
+})
+
 /**
  * Counts the items that a take can get now. The queue's `size` also has the delayed and the expired ones. So it gives the
  * length of a long list only if all delayed items are counted, and no item was seen that can expire.

@@ -8,7 +8,7 @@ export interface Moment {
   readonly millis: number
 }
 
-/** If set, bulk actions on jobs, backoffs and executions skip what has entered their selection after this moment. */
+/** If set, bulk actions skip the jobs, backoffs, dead letters and executions that have come after this moment. */
 export const SeenAt = Context.Reference<Moment | undefined>("@weft/domain/SeenAt", { defaultValue: () => undefined })
 
 /**

@@ -11,7 +11,7 @@
  */
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
-import type { Problem } from "../../protocol/operators/AdminResponses.ts"
+import { causesOf, type Problem } from "../../protocol/operators/AdminResponses.ts"
 import { minutes, roughly, plural } from "../words.ts"
 import { dayMillis, gapsOf, hourMillis, recentMillis, sumOf, type Track, usualRun } from "./Past.ts"
 
@@ -45,7 +45,7 @@ const maxFailureCharacters = 1_000
 
 /** Splits a stored error, as `messageOf` has written it, into its innermost cause and the rest. */
 export const causeOf = (failure: string | undefined, where?: string): Pick<Problem, "cause" | "detail"> => {
-  const [cause, ...outer] = failure?.slice(0, maxFailureCharacters).split(", caused by ").reverse() ?? []
+  const [cause, ...outer] = causesOf(failure?.slice(0, maxFailureCharacters))
   return { cause, detail: [where ?? [], outer].flat().join(". ") || undefined }
 }
 

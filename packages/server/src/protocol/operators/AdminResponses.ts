@@ -12,11 +12,26 @@ export const pageRows = 50
 /** The maximum number of rows in a list that has no pages. */
 export const maxRows = 200
 
+/** The first page of a search counts its matches, up to this many. */
+export const maxCounted = 1_000
+
+/** How many rows match a search. With `hasMore`, the counting has stopped there. */
+export const Found = Struct({ count: Num, hasMore: Flag })
+export type Found = typeof Found.Type
+
+/** Splits the message of a failure into its errors, the root cause first. */
+export const causesOf = (failure: string | undefined): ReadonlyArray<string> =>
+  failure?.split(", caused by ").reverse() ?? []
+
 /** When the server began to read a response. Pass it to a bulk action, which then skips what has come since. */
 export const Moment = Struct({ version: Schema.Int, millis: Schema.Finite })
 export type Moment = typeof Moment.Type
 
-/** How far a bulk action has come. Only actions on jobs count what they have `changed` before they finish. */
+/** How many things a bulk action with this `seenAt` would change. */
+export const BulkCount = Struct({ count: Num, seenAt: Moment })
+export type BulkCount = typeof BulkCount.Type
+
+/** How far a bulk action has come. Only those on jobs and dead letters count what they have `changed` so far. */
 export const BulkProgress = Struct({
   state: Literals(["running", "finished", "stopped"]),
   changed: optional(Num),
@@ -217,7 +232,7 @@ export const Jobs = Struct({
   jobs: List(Job),
   next: optional(Text),
   /** On the first page of a search: how many jobs match. It stops counting at 1,000, or sooner for large jobs. */
-  found: optional(Struct({ count: Num, hasMore: Flag })),
+  found: optional(Found),
   /** The length of the whole list, without the search. */
   size: optional(Num),
   seenAt: optional(Moment)
@@ -390,12 +405,22 @@ export type Row = typeof Row.Type
 export const By = Schema.Union([Schema.Literal("key"), Struct({ index: Text })])
 export type By = typeof By.Type
 
+/** Narrows dead letters, as `JobSearch` narrows jobs. Only those of a topic have a `subscription`. */
+export const LetterSearch = Struct({
+  value: JobSearch.fields.value,
+  error: JobSearch.fields.error,
+  subscription: Schema.optionalKey(Text)
+})
+export type LetterSearch = typeof LetterSearch.Type
+
 export const Rows = Struct({
   rows: List(Row),
   next: optional(Text),
+  /** On the first page of a search of dead letters. */
+  found: optional(Found),
   /** The names of a map's indexes. */
   indexes: optional(List(Text)),
-  /** Set if there are no rows because the index may contain secrets, and these are hidden. */
+  /** Set if rows may be missing because an index or a search would need the secrets, and these are hidden. */
   needsSecrets: optional(Flag),
   /** Why rows may be missing. */
   warning: optional(Text),
@@ -504,11 +529,10 @@ export const Client = Struct({
   leaseMillis: optional(Num),
   /** The job queues for which it works. */
   queues: List(Text),
-  /**
-   * How many requests for locks it has, and how many items it is handling. Only the first `maxRows` things that a
-   * process holds are counted.
-   */
+  /** How many locks it holds, and for how many it waits. */
   locks: Num,
+  waits: Num,
+  /** How many items it is handling. Only the first `maxRows` things that a process holds are counted. */
   items: Num
 })
 export type Client = typeof Client.Type

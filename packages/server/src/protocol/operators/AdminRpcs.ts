@@ -103,6 +103,7 @@ const bulk = {
 /** The zone of the days that a search names, and of its times without one. Default: UTC. */
 const timeZone = Schema.optional(Schema.String)
 const jobSelection = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), reveal }
+const letterSelection = { collection, search: Responses.LetterSearch, reveal }
 
 export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */
@@ -123,6 +124,7 @@ export class AdminRpcs extends RpcGroup.make(
   rpcWithPayload("Admin.hotKeys", { span: Reports.Span }, Schema.Array(Reports.HotKey)),
 
   rpcWithPayload("Admin.jobs", { queue, ...jobSelection, cursor }, Responses.Jobs),
+  rpcWithPayload("Admin.countJobs", { queue, ...jobSelection }, Responses.BulkCount),
   /** Changes all jobs that `Admin.jobs` finds, except schedules. Returns how many. */
   rpcWithPayload("Admin.changeJobs", { queue, ...jobSelection, ...bulk, action: Responses.JobAction }, Schema.Number),
   rpcWithPayload("Admin.job", { queue, id, reveal }, Schema.NullOr(Responses.JobDetail)),
@@ -178,6 +180,7 @@ export class AdminRpcs extends RpcGroup.make(
   ),
   /** Releases the executions that have stalled at that work, and returns how many. */
   rpcWithPayload("Admin.releaseStalled", { queue, release: Responses.Release, ...bulk }, Schema.Number),
+  rpcWithPayload("Admin.countOfKey", { queue, key: Schema.String }, Responses.BulkCount),
   /** Interrupts the open executions of a key, and returns how many. */
   rpcWithPayload("Admin.interruptKey", { queue, key: Schema.String, ...bulk }, Schema.Number),
   /** `null` if this server knows no such bulk action of the caller, as after a restart. */
@@ -205,6 +208,7 @@ export class AdminRpcs extends RpcGroup.make(
       section: Schema.String,
       cursor,
       search: Schema.optional(Schema.String),
+      letterSearch: Schema.optionalKey(Responses.LetterSearch),
       timeZone,
       by: Schema.optional(Responses.By),
       reverse: Schema.optional(Schema.Boolean),
@@ -224,6 +228,10 @@ export class AdminRpcs extends RpcGroup.make(
     { collection, section: Schema.String, id, action: Responses.RowAction, version: Schema.optional(Schema.Number) },
     Schema.Boolean
   ),
+  rpcWithPayload("Admin.countLetters", letterSelection, Responses.BulkCount),
+  /** Changes all dead letters that match, and returns how many. */
+  rpcWithPayload("Admin.changeLetters", { ...letterSelection, ...bulk, action: Responses.RowAction }, Schema.Number),
+  rpcWithPayload("Admin.countBackoffs", { collection }, Responses.BulkCount),
   /** Ends the backoffs of a queue or a tuple space, and returns their number. */
   rpcWithPayload("Admin.retryDelayed", { collection, ...bulk }, Schema.Number),
   rpcWithPayload("Admin.entry", { collection, id, reveal }, Schema.NullOr(Responses.Entry)),
@@ -252,6 +260,8 @@ export class AdminRpcs extends RpcGroup.make(
     Schema.UndefinedOr(Responses.EditOutcome)
   ),
   rpcWithPayload("Admin.subscriptions", { collection }, Schema.Array(Responses.Subscription)),
+  /** Moves a subscription past its next message. Refuses if that message has another id. */
+  rpcWithPayload("Admin.skipMessage", { collection, subscription: Schema.String, id }, Schema.Void),
 
   rpcWithoutPayload("Admin.locks", Responses.Locks),
   rpcWithoutPayload("Admin.clients", Responses.Clients),
