@@ -6,6 +6,7 @@ import { Effect, Layer } from "effect"
 import { BackendSuite } from "@weft/domain/testing"
 import * as CollectionSuite from "@weft/domain/test/CollectionSuite"
 import * as HistorySuite from "@weft/domain/test/HistorySuite"
+import { lostAttemptsLaw } from "@weft/domain/test/lostAttemptsLaw"
 import * as SchemaHistories from "@weft/domain/test/SchemaHistories"
 import * as FileBackend from "../../src/FileBackend.ts"
 import { raiseEpoch } from "../raiseEpoch.ts"
@@ -44,6 +45,7 @@ export const collectionSuite = (journal: "wal" | "rollback"): void => {
   const newStore = newStores({ journal })
   HistorySuite.suite(`a changed history, ${journal}`, { layer: () => FileBackend.layer(newStore()) })
   CollectionSuite.suite(`file, ${journal}`, { layer: () => FileBackend.layer(newStore()), steps: 120 })
+  lostAttemptsLaw(() => FileBackend.layer(newStore()))
 }
 
 export const schemaHistories = (): void => {

@@ -9,6 +9,7 @@ import type { StoreError } from "@weft/domain/StoreError"
 import * as Lock from "@weft/domain/Lock"
 import * as CollectionSuite from "@weft/domain/test/CollectionSuite"
 import { kindNames, lostUpdateLaw } from "@weft/domain/test/collections/lostUpdateLaw"
+import { lostAttemptsLaw } from "@weft/domain/test/lostAttemptsLaw"
 import * as Tx from "@weft/domain/Tx"
 import * as CoordinationSuite from "@weft/domain/test/CoordinationSuite"
 import * as HistorySuite from "@weft/domain/test/HistorySuite"
@@ -69,6 +70,8 @@ export const storeSuites = (
       )
     )
   )
+
+  lostAttemptsLaw(() => layerOf(address()))
 
   CollectionSuite.suite("collections", { layer: () => layerOf(address()), steps: isFullScale ? 400 : 30 })
   HistorySuite.suite("a changed history", { layer: () => layerOf(address()) })

@@ -14,7 +14,7 @@ import * as Histogram from "./Histogram.ts"
  * | kind | name | a call |
  * |---|---|---|
  * | `transaction` | its label | a transaction that has ended |
- * | `unnamed` | its only operation, if any | a transaction without a label that has ended, if it had a conflict or a fault |
+ * | `unnamed` | its only operation, if any | a transaction without a label that has ended, if it has lost an attempt or had a fault |
  * | `snapshot` | a transaction, stream or export | a snapshot that was held for a second or more, or was lost |
  * | `turn` | the transaction, or its only operation | a wait for a turn on hot keys |
  * | `queue` | the job queue | a run of a handler |

@@ -1,7 +1,7 @@
 /**
  * Counts the calls, conflicts, failures and times of transactions, for the reports that a process writes to its store
  * (`Reporter.ts`). `CountedCall` is a participant. It joins a named transaction at the start (`runTransaction.ts`), and
- * an unnamed transaction at its first conflict (`countConflict`).
+ * an unnamed transaction at its first lost attempt (`countLoss`).
  *
  * Each run of a body counts once: as a call if it has given the result, and otherwise as lost, unless it has asked to
  * wait. A server runs the bodies of many calls in one attempt, and says how many (`countRuns`).
@@ -17,7 +17,8 @@ import { asRange } from "../../core/keyNames.ts"
 import type { Key } from "../../core/keys/Key.ts"
 import { isSystemKey } from "../../core/SystemKeys.ts"
 import { typeId } from "../../core/typeId.ts"
-import type { AbortReason, OutdatedRead } from "../kernel/AbortReason.ts"
+import { dependencyOf } from "../commits/PendingCommit.ts"
+import type { AbortReason, NeedsTurn, OutdatedRead } from "../kernel/AbortReason.ts"
 import type { Participant } from "../kernel/Participant.ts"
 import type { RunningTransaction } from "../kernel/RunningTransaction.ts"
 import type { TransactOptions } from "../kernel/TransactOptions.ts"
@@ -115,7 +116,7 @@ export class CountedCall implements Participant, OpenCall {
       // A transaction that waits for a change is not slow, so its time begins anew.
       this.isRunning = false
       this.tally.leave(this)
-    } else this.lose("hotRanges" in reason ? hotKeysOf(reason.hotRanges) : "keys" in reason ? userKeysOf(reason) : [])
+    } else this.lose([])
     this.runs = 0
     this.leftOutBy = this.miss = undefined
     return wait
@@ -181,11 +182,17 @@ export const countMiss = ({ transaction }: InTransaction, contested: Contested):
 export const tallyOf = ({ reporter }: Engine, { isOwn, label }: TransactOptions): Tally | undefined =>
   label === undefined || isOwn === true ? undefined : reporter?.transaction(label)
 
-/** Counts an attempt that has ended in a conflict, even if no further attempt follows. */
-export const countConflict = (engine: Engine, transaction: RunningTransaction, conflict: OutdatedRead): void => {
+/** The store names no key if it refuses a commit because that has read from a refused one of the same batch. */
+const contestedIn = ({ attempt }: RunningTransaction, loss: OutdatedRead): Contested =>
+  loss.keys.length + loss.ranges.length > 0
+    ? loss
+    : { keys: attempt!.journal.entries.filter((entry) => dependencyOf(entry)?.status === "failed"), ranges: [] }
+
+/** Counts an attempt that another transaction has cost its result, even if no further attempt follows. */
+export const countLoss = (engine: Engine, transaction: RunningTransaction, loss: OutdatedRead | NeedsTurn): void => {
   const { reporter } = engine
   if (reporter === undefined) return
-  const userKeys = userKeysOf(conflict)
+  const userKeys = loss._tag === "NeedsTurn" ? hotKeysOf(loss.hotRanges) : userKeysOf(contestedIn(transaction, loss))
   if (userKeys.length > 0 && transaction.find(CountedCall.is) === undefined)
     transaction.join(
       new CountedCall(engine, transaction, reporter.tally("unnamed", transaction.label ?? "(no name)"), 0)

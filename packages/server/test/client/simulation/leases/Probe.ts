@@ -36,7 +36,7 @@ export interface SessionEnd {
   readonly version: number
 }
 
-type Conflict = Parameters<Store["Service"]["engine"]["noteConflict"]>[1]
+type Conflict = Parameters<Store["Service"]["engine"]["noteConflict"]>[0]
 
 /** Returns the collection of a transaction that ends or takes leases. One with ends has only the collection's name. */
 const kindOf = (label = ""): Kind | undefined =>
@@ -77,14 +77,14 @@ export class Probe {
   watchServer(server: string, at: (moment: Moment) => void) {
     return Store.useSync(({ engine }) => {
       const { committer } = engine
-      const [commit, noteConflict] = [committer.commit.bind(committer), engine.noteConflict.bind(engine)]
+      const [commit, noteLoss] = [committer.commit.bind(committer), engine.noteLoss.bind(engine)]
       this.roles.set(engine.clientId, "server")
-      engine.noteConflict = (transaction, conflict) => {
+      engine.noteLoss = (transaction, conflict) => {
         const kind = kindOf(transaction.label)
-        if (kind !== undefined && !conflict.local)
+        if (kind !== undefined && conflict._tag === "Conflict" && !conflict.local)
           for (const role of this.rivalsIn(conflict, engine.clientId))
             this.world.note(`conflict with a ${role}: ${kind}`)
-        noteConflict(transaction, conflict)
+        noteLoss(transaction, conflict)
       }
       committer.commit = (attempt, exit) => {
         const { transaction } = attempt
