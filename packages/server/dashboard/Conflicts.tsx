@@ -9,6 +9,19 @@ import { link, type Params } from "./route.ts"
 
 const withCode = (text: string) => text.split("`").map((part, i) => (i % 2 === 0 ? part : <code key={i}>{part}</code>))
 
+/** Of a transaction without a name, only the retries have a known share. It says something only if most of them lose. */
+const shareOf = ({ isUnnamed, share }: HotKey["losers"][number]) => {
+  const percent = `${Math.round(100 * share)} %`
+  if (share > 0.5) return <span class="bad">{percent}</span>
+  return isUnnamed ? (
+    <span class="muted" title="Only a named transaction reports all its attempts">
+      –
+    </span>
+  ) : (
+    percent
+  )
+}
+
 const OneKey = ({ hot: { remedies, key, losers }, params }: { readonly hot: HotKey; readonly params: Params }) => (
   <div class="columns">
     <Card title={`Conflicts on “${key}”`}>
@@ -20,7 +33,7 @@ const OneKey = ({ hot: { remedies, key, losers }, params }: { readonly hot: HotK
           {
             title: "of its attempts",
             class: "number",
-            cell: ({ share }) => <span class={share > 0.5 ? "bad" : undefined}>{Math.round(100 * share)} %</span>
+            cell: shareOf
           }
         ]}
         keyOf={({ name }) => name}

@@ -1,7 +1,7 @@
 /** The dead letters of a queue, a tuple space or a topic, the search among them, and the buttons for all that were found. */
 import type { LetterSearch, RowAction, Section } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkAction } from "./Bulk.tsx"
-import { some } from "./format.ts"
+import { some, timeZone } from "./format.ts"
 import type { Tab } from "./parts.tsx"
 import type { Params } from "./route.ts"
 import { RowTable } from "./RowPanel.tsx"
@@ -12,7 +12,12 @@ const verbs = { retry: ["Retry", "Requeued", "now"], remove: ["Remove", "Removed
 
 interface ButtonProps {
   readonly action: RowAction
-  readonly selection: { readonly collection: string; readonly search: LetterSearch; readonly reveal: boolean }
+  readonly selection: {
+    readonly collection: string
+    readonly search: LetterSearch
+    readonly timeZone: string
+    readonly reveal: boolean
+  }
   readonly disabled: boolean
 }
 
@@ -50,14 +55,14 @@ interface Props {
 export const DeadLetters = ({ collection, here, isOfTopic, section, tabs }: Props) => {
   const hints = { value: "Value, or field=value", error: "Error", ...(isOfTopic && { subscription: "Subscription" }) }
   const search = useSearch<keyof LetterSearch>("data", here, hints)
-  const page = { collection, section: section.name, cursor: here.cursor, letterSearch: search.terms }
+  const page = { collection, section: section.name, cursor: here.cursor, letterSearch: search.terms, timeZone }
   // A search may have to read every letter.
   const result = useValues(
     page,
     (admin, asked) => admin["Admin.rows"](asked),
     search.isActive ? "10 minutes" : undefined
   )
-  const selection = { collection, search: search.terms, reveal: result.isRevealed }
+  const selection = { collection, search: search.terms, timeZone, reveal: result.isRevealed }
   const whole = `${section.hasMore === true ? "at least " : ""}${some(section.count ?? 0, "dead letter")}`
   return (
     <>

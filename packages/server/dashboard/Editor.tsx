@@ -6,8 +6,9 @@ import type { Entry, EntryField } from "../src/protocol/operators/AdminResponses
 import { call, notResponding } from "./client.ts"
 import * as Drafts from "./draft.ts"
 import type { Draft, Typed } from "./draft.ts"
-import { dots, isTime, text, time } from "./format.ts"
+import { dots, isTime, text, time, timeZone } from "./format.ts"
 import { partsOf } from "./jsonText.ts"
+import { withLineEnds, withNewlines } from "./lineEnds.ts"
 import { Alert, notify } from "./parts.tsx"
 
 export interface Address {
@@ -83,17 +84,24 @@ interface FieldProps {
   readonly onChange: (typed: Typed) => void
 }
 
-const choiceNames = { value: "value", text: "exact text", null: "null", absent: "absent" } as const
+/** Says how the text of a field is read. */
+const noteOf = ({ base }: Draft, field: EntryField, typed: Typed): string | undefined => {
+  const form = Drafts.formOf(field, typed)
+  if (form === "null" || form === "absent") return form === typed.as ? field.form : `will be ${form}`
+  return form === "date" ? `date: ${dateIn(base, field.name, typed.text) ?? `a day begins in ${timeZone}`}` : form
+}
 
 const Field = ({ draft, field, mask, onChange, refusal }: FieldProps) => {
-  const { isNullable, mayBeAbsent, name, takesText } = field
+  const { form, isNullable, mayBeAbsent, name } = field
   const [typed, stored] = [Drafts.typedIn(draft, field), Drafts.storedIn(draft.base, name)]
+  const storedText = typeof stored === "string" ? stored : undefined
   const hasText = typed.as === "value" || typed.as === "text"
-  const meaning = Drafts.meaningOf(field, typed)
-  const note = meaning === typed.as ? hasText && dateIn(draft.base, name, typed.text) : `will be ${meaning}`
-  const offered = { value: true, text: takesText, null: isNullable, absent: mayBeAbsent }
+  const note = noteOf(draft, field, typed)
+  const mayBeExact = form === "text" ? isNullable || mayBeAbsent : form === "JSON" && storedText !== undefined
+  const offered = { value: true, text: mayBeExact, null: isNullable, absent: mayBeAbsent }
   const choices = (["value", "text", "null", "absent"] as const).filter((as) => offered[as] || as === typed.as)
-  const isProse = typeof stored === "string" && (stored.includes("\n") || stored.length > 100)
+  const choiceNames = { value: form === "JSON" ? form : "value", text: "exact text", null: "null", absent: "absent" }
+  const isProse = storedText !== undefined && (/[\r\n]/.test(storedText) || storedText.length > 100)
   return (
     <Control
       label={
@@ -105,13 +113,15 @@ const Field = ({ draft, field, mask, onChange, refusal }: FieldProps) => {
       refusal={refusal}
       attributes={{
         name,
-        value: mask ?? (hasText ? typed.text : ""),
+        value: mask ?? (hasText ? withNewlines(typed.text) : ""),
         placeholder: hasText ? "" : typed.as,
         disabled: mask !== undefined
       }}
-      onText={(next) => onChange({ as: typed.as === "text" ? "text" : "value", text: next })}
+      onText={(next) =>
+        onChange({ as: typed.as === "text" ? "text" : "value", text: withLineEnds(next, typed.text, storedText ?? "") })
+      }
     >
-      {(isNullable || mayBeAbsent) && mask === undefined && (
+      {choices.length > 1 && mask === undefined && (
         <select
           aria-label={`Save ${name} as`}
           value={typed.as}
@@ -152,7 +162,7 @@ const useSave = ({ address, draft, isDirty, isRevealed, onSaved, setDraft }: Pro
     setRefusal(undefined)
     notify(undefined)
     // Only the server has the Schema, which gives the text its meaning.
-    const edit = { ...address, ...Drafts.editOf(draft), withOutcome: true, reveal: isRevealed }
+    const edit = { ...address, ...Drafts.editOf(draft), timeZone, withOutcome: true, reveal: isRevealed }
     const { problem, value } = await call((admin) => admin["Admin.edit"](edit))
     setSaving((latest.current.isSaving = false))
     if (value === undefined)
@@ -204,6 +214,7 @@ export const Editor = (props: Props) => {
       return { ...last, ...next(last) }
     })
   const fields = draft.json === undefined ? Drafts.fieldsOf(base) : []
+  const shownJson = () => Drafts.shownJson(draft, isHidden, isRevealed ? undefined : (entry ?? undefined))
   const refused = fields.find(({ name }) => name === refusal?.path?.[0])
   const inField = useMemo(() => refusal && { ...refusal, path: refusal.path?.slice(1) }, [refusal])
   const isAtControl = refused !== undefined || (fields.length === 0 && refusal?.path !== undefined)
@@ -226,13 +237,10 @@ export const Editor = (props: Props) => {
       ))}
       {fields.length === 0 && (
         <Control
+          label={<small class="muted">JSON</small>}
           rows={12}
           refusal={isAtControl ? refusal : undefined}
-          attributes={{
-            "aria-label": "Value as JSON",
-            disabled: isHidden,
-            value: Drafts.shownJson(draft, isHidden, isRevealed ? undefined : (entry ?? undefined))
-          }}
+          attributes={{ "aria-label": "Value as JSON", class: "json", disabled: isHidden, value: shownJson() }}
           onText={(json) => change(() => ({ json }))}
         />
       )}

@@ -42,7 +42,7 @@ export const EntryPanel = ({
   // The same version comes again when its secrets are shown or hidden.
   const base = typed === undefined || typed.base.version === entry?.version ? entry : typed.base
   const hasSecrets = isRevealed || isHiding || hasMask(entry) || (base?.mayHaveSecrets === true && !base.readOnly)
-  const name = address.id.replace(/^"(.+)"$/s, "$1")
+  const name = (base && text(base.key)) || address.id.replace(/^"(.+)"$/s, "$1")
   return (
     <Panel title={`${address.collection}: ${name}`} back={back}>
       {hasSecrets && (

@@ -2,16 +2,16 @@
 import type { Job, JobAction, JobList, JobSearch, Queue } from "../src/protocol/operators/AdminResponses.ts"
 import { sizeOfList } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkAction } from "./Bulk.tsx"
-import { some } from "./format.ts"
+import { some, timeZone } from "./format.ts"
 import { labelOf } from "./lists.ts"
-import { summaryAmong } from "./naming.ts"
+import { summary, summaryAmong } from "./naming.ts"
 import { askedToStop, madeReady } from "./outcomes.ts"
-import { Badge, Causes, type Column, Id, PagedTable, Short, type Tab, When } from "./parts.tsx"
+import { Badge, Causes, type Column, Id, PagedTable, Short, type Tab, Table, When } from "./parts.tsx"
 import { link, type Params } from "./route.ts"
 import { Matches, SearchedTabs, termsInWords, useSearch } from "./Search.tsx"
 import { useValues, Values } from "./secrets.tsx"
 
-const hints = { value: "Value, or field=value", name: "Name", error: "Error", group: "Group" }
+const hints = { value: "Id, value, or field=value", name: "Name", error: "Error", group: "Group" }
 
 const timeColumn = (list: JobList): Column<Job> => {
   const of = (title: string, millis: (job: Job) => number | undefined) => ({
@@ -30,7 +30,7 @@ const timeColumn = (list: JobList): Column<Job> => {
 const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Column<Job>> => {
   const has = (field: "failure" | "group" | "name" | "worker") => jobs.some((job) => job[field] !== undefined)
   const error = (job: Job) => <Causes failure={job.failure} />
-  const summary = summaryAmong(jobs.map(({ value }) => value))
+  const brief = summaryAmong(jobs.map(({ value }) => value))
   return [
     { title: "job", class: "id", cell: ({ id }) => <Id id={id} /> },
     ...(has("name") ? [{ title: "name", class: "extra", cell: (job: Job) => job.name }] : []),
@@ -40,7 +40,7 @@ const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Colum
       cell: ({ isCancelling, isSchedule, value }) => (
         <>
           {isSchedule && <Badge>schedule</Badge>} {isCancelling && <Badge tone="warn">cancelling</Badge>}{" "}
-          <Short text={summary(value)} />
+          <Short text={brief(value)} />
         </>
       )
     },
@@ -53,6 +53,20 @@ const columnsOf = (list: JobList, jobs: ReadonlyArray<Job>): ReadonlyArray<Colum
     timeColumn(list)
   ]
 }
+
+const WithId = ({ here, job }: { readonly here: Params; readonly job: Job }) => (
+  <Table
+    rows={[job]}
+    columns={[
+      { title: "job with this id", class: "id", cell: ({ id }) => <Id id={id} /> },
+      { title: "value", class: "wide", cell: ({ value }) => <Short text={summary(value)} /> },
+      { title: "state", cell: ({ state }) => state }
+    ]}
+    keyOf={({ id }) => id}
+    linkOf={({ id }) => link("jobs", { ...here, job: id })}
+    empty=""
+  />
+)
 
 const emptyOf = (list: JobList) =>
   list === "completed"
@@ -70,6 +84,7 @@ interface Question {
   readonly queue: string
   readonly list: JobList
   readonly search: JobSearch
+  readonly timeZone: string
   readonly reveal: boolean
 }
 
@@ -121,7 +136,7 @@ interface Props {
 
 export const FoundJobs = ({ here, list, queue, tabs }: Props) => {
   const search = useSearch("jobs", here, hints)
-  const page = { queue: queue.name, list, search: search.terms, cursor: here.cursor }
+  const page = { queue: queue.name, list, search: search.terms, timeZone, cursor: here.cursor }
   // A search may have to read every job of the list.
   const result = useValues(
     page,
@@ -129,14 +144,15 @@ export const FoundJobs = ({ here, list, queue, tabs }: Props) => {
     search.isActive ? "10 minutes" : undefined
   )
   // The buttons must change the jobs that are shown, and a search finds more while it looks into secrets.
-  const question = { queue: queue.name, list, search: search.terms, reveal: result.isRevealed }
+  const question = { queue: queue.name, list, search: search.terms, timeZone, reveal: result.isRevealed }
   return (
     <>
       <SearchedTabs tabs={tabs} search={search} found={result.value?.found} />
       {(search.isActive || !search.isSubmitted || sizeOfList(queue, list) > 0) && search.form}
       <Values result={result}>
-        {({ found, jobs, next, size }) => (
+        {({ found, jobs, next, size, withId }) => (
           <>
+            {withId && <WithId job={withId} here={here} />}
             {jobs.length > 0 && (
               <Matches search={search} found={found} noun="job" whole={some(size!, `${labelOf(list)} job`)}>
                 {queue.mayWrite &&
@@ -155,7 +171,7 @@ export const FoundJobs = ({ here, list, queue, tabs }: Props) => {
               linkOf={({ id }) => link("jobs", { ...here, job: id })}
               empty={
                 search.isActive
-                  ? `No ${labelOf(list)} job matches. Search is case-sensitive. The other tabs keep the search.`
+                  ? `No ${withId ? "other " : ""}${labelOf(list)} job matches. Search is case-sensitive. The other tabs keep the search.`
                   : emptyOf(list)
               }
             />

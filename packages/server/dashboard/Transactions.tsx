@@ -39,6 +39,7 @@ const One = ({ row }: { readonly row: NameStats | undefined }) =>
     <Facts
       facts={{
         Calls: count(row.calls),
+        "Lost attempts": count(row.attempts - row.calls),
         Failures: columns.errors.cell(row),
         "Expected errors": columns.expectedErrors.cell(row),
         "Last error": row.error,
@@ -105,6 +106,11 @@ export const Transactions = ({ params }: { readonly params: Params }) => {
           Hot keys
         </a>
       </Heading>
+      <Alert tone="plain">
+        {stats?.isUnnamed === true
+          ? "These calls have no name, so only those count that have lost an attempt or failed. Tx.fn gives a transaction a name."
+          : undefined}
+      </Alert>
       <div class="columns">
         <CallsPlot
           what="Calls"

@@ -10,6 +10,7 @@ import {
   type Workflow
 } from "../src/protocol/operators/AdminResponses.ts"
 import { BulkAction } from "./Bulk.tsx"
+import { askOnce } from "./client.ts"
 import { ExecutionPanel, StateBadge, waitsOf } from "./ExecutionPanel.tsx"
 import { count, some } from "./format.ts"
 import { Controls } from "./Jobs.tsx"
@@ -211,23 +212,33 @@ const Executions = ({
   )
 }
 
+/** Whether a text names no execution, but an open key that has some. */
+const isOnlyOpenKey = async (queue: string, text: string): Promise<boolean> => {
+  const { value: execution } = await askOnce((admin) => admin["Admin.execution"]({ queue, id: text }))
+  if (execution !== null) return false
+  const { value: ofKey } = await askOnce((admin) => admin["Admin.executions"]({ queue, state: "ready", key: text }))
+  return ofKey !== undefined && ofKey.rows.length > 0
+}
+
 const Search = ({ here, onType, typed }: { here: Params; typed: string; onType: (typed: string) => void }) => (
   <form
     class="search"
     role="search"
-    onSubmit={(event) => {
+    onSubmit={async (event) => {
       event.preventDefault()
-      const text = typed.trim()
+      const [text, from] = [typed.trim(), location.hash]
       onType("")
-      const isOfKey = event.submitter?.getAttribute("name") === "key"
+      const isOfKey = event.submitter?.getAttribute("name") === "key" || (await isOnlyOpenKey(here.queue!, text))
+      // The person may have gone elsewhere meanwhile.
+      if (location.hash !== from) return
       go(link("workflows", isOfKey ? { ...here, key: text, cursor: undefined } : { ...here, execution: text }))
     }}
   >
     <input
       type="search"
       required
-      aria-label="Idempotency key or id"
-      placeholder="Idempotency key or id"
+      aria-label="Idempotency key or id, or open key"
+      placeholder="Idempotency key or id, or open key"
       value={typed}
       onInput={({ currentTarget }) => onType(currentTarget.value)}
     />

@@ -123,7 +123,7 @@ export const usePoll = <A>(
 }
 
 /** Asks once, without a time limit. `signal` interrupts the call, and the caller must then ignore the answer. */
-export const askOnce = async <A>(ask: Call<A>, signal: AbortSignal): Promise<CallResult<A>> =>
+export const askOnce = async <A>(ask: Call<A>, signal?: AbortSignal): Promise<CallResult<A>> =>
   resultOf(await runtime.runPromiseExit(Effect.flatMap(Admin, ask), { signal }))
 
 /** Returns a number that grows with each change that is made here. */

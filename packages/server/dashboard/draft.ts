@@ -1,10 +1,10 @@
 /** What a person has typed into the editor of an entry, and what the editor shows and sends of it. Pure. */
 import { hasMask, isMask } from "@weft/domain/core/values/Secrets"
-import { type Entry, type EntryField, isShownPlain } from "../src/protocol/operators/AdminResponses.ts"
+import type { Entry, EntryField } from "../src/protocol/operators/AdminResponses.ts"
 import { dots, indented, isRecord } from "./format.ts"
 import { isJson, partsOf } from "./jsonText.ts"
 
-/** The content of one field. The Schema gives a `value` its meaning, by the rule for typed text. A `text` is exact. */
+/** The content of one field. A `value` is in the form of its field. A `text` is exact. */
 export interface Typed {
   readonly as: "value" | "text" | "null" | "absent"
   readonly text: string
@@ -27,30 +27,62 @@ export const storedIn = ({ value }: Entry, name: string): unknown =>
   isRecord(value) && Object.hasOwn(value, name) ? value[name] : undefined
 
 /** Returns what a field is saved as. An empty value and `null` follow the rule for typed text. */
-export const meaningOf = ({ isNullable, isOptional, takesText }: EntryField, { as, text }: Typed): Typed["as"] => {
+const meaningOf = ({ form, isNullable, isOptional }: EntryField, { as, text }: Typed): Typed["as"] => {
   if (as !== "value") return as
-  const isEmpty = (takesText ? text : text.trim()) === ""
+  const isEmpty = (form === "text" ? text : text.trim()) === ""
   return isEmpty && isOptional ? "absent" : (isEmpty || text === "null") && isNullable ? "null" : as
+}
+
+const nanosPer = {
+  hours: 3_600_000_000_000n,
+  minutes: 60_000_000_000n,
+  seconds: 1_000_000_000n,
+  millis: 1_000_000n,
+  nanos: 1n
+}
+
+/** A person writes a duration as one text, although its JSON has fields. */
+const durationText = ({ _tag, value }: Readonly<Record<string, unknown>>): string => {
+  if (value === undefined) return String(_tag).replace("Negative", "-")
+  const nanos = BigInt(value as string | number) * (_tag === "Millis" ? nanosPer.millis : 1n)
+  const [unit, size] = Object.entries(nanosPer).find(([, each]) => nanos % each === 0n)!
+  return `${nanos / size} ${unit}`
 }
 
 export const typedIn = ({ base, fields }: Draft, field: EntryField): Typed => {
   const [typed, stored] = [fields.get(field.name), storedIn(base, field.name)]
   if (typed !== undefined) return typed
-  if (stored === undefined || stored === null)
+  if (stored === undefined || stored === null || Object(stored).$weft === "undefined")
     return { as: stored === null && (field.isNullable || !field.isOptional) ? "null" : "absent", text: "" }
-  const text = isShownPlain(stored) ? stored : JSON.stringify(stored)
-  return { as: meaningOf(field, { as: "value", text }) === "value" ? "value" : "text", text }
+  if (field.form === "duration" && isRecord(stored) && !isMask(stored))
+    return { as: "value", text: durationText(stored) }
+  if (typeof stored !== "string") return { as: "value", text: JSON.stringify(stored) }
+  const isValue = field.form !== "JSON" && meaningOf(field, { as: "value", text: stored }) === "value"
+  return { as: isValue ? "value" : "text", text: stored }
+}
+
+/** Returns the form in which a text is read. */
+export const formOf = (field: EntryField, typed: Typed): EntryField["form"] | "null" | "absent" => {
+  const as = meaningOf(field, typed)
+  return as === "value" ? field.form : as
 }
 
 /** Returns the payload of `Admin.edit`. */
-export const editOf = ({ base: { version }, fields, json }: Draft) => {
+export const editOf = ({ base, fields, json }: Draft) => {
+  const { version } = base
   if (json !== undefined) return { version, text: json }
-  const those = (...wanted: ReadonlyArray<Typed["as"]>) => [...fields].filter(([, { as }]) => wanted.includes(as))
+  const touched = fieldsOf(base).flatMap((field) => {
+    const typed = fields.get(field.name)
+    return typed === undefined ? [] : { name: field.name, text: typed.text, form: formOf(field, typed) }
+  })
+  const payloadOf = { JSON: "json", text: "exact", null: "exact", absent: "absent" } as Record<string, string>
+  const those = (payload: string) => touched.filter(({ form }) => (payloadOf[form] ?? "fields") === payload)
   return {
     version,
-    fields: those("value").map(([name, { text }]) => [name, text] as const),
-    exact: those("text", "null").map(([name, { as, text }]) => [name, as === "null" ? null : text] as const),
-    absent: those("absent").map(([name]) => name)
+    fields: those("fields").map(({ name, text }) => [name, text] as const),
+    json: those("json").map(({ name, text }) => [name, text] as const),
+    exact: those("exact").map(({ form, name, text }) => [name, form === "null" ? null : text] as const),
+    absent: those("absent").map(({ name }) => name)
   }
 }
 
@@ -68,11 +100,12 @@ export const jsonTextOf = ({ base, fields }: Draft): string => {
     const line = (json: string) => `  ${JSON.stringify(field.name)}: ${json}`
     if (typed === undefined)
       return stored === undefined ? [] : line(JSON.stringify(stored, undefined, 2).replaceAll("\n", "\n  "))
-    const as = meaningOf(field, typed)
-    if (as === "absent") return []
-    if (as === "null") return line("null")
-    const wasText = stored === undefined || stored === null ? field.takesText : isShownPlain(stored)
-    return line(as === "value" && !wasText && isJson(typed.text) ? typed.text : JSON.stringify(typed.text))
+    const form = formOf(field, typed)
+    if (form === "absent") return []
+    if (form === "null") return line("null")
+    // Broken JSON stays broken. In quotes, it would be saved as a string.
+    const isBare = form === "JSON" || (form !== "text" && typeof stored !== "string" && isJson(typed.text))
+    return line(isBare ? typed.text : JSON.stringify(typed.text))
   })
   return `{\n${lines.join(",\n")}\n}`
 }

@@ -27,6 +27,21 @@ export const figures: Suite = (start) => {
     }
   )
 
+  it("leads from a hot key to a loser without a name", async () => {
+    const way = "transaction without a name"
+    const { backend, follow, see, tab, visit } = await start()
+    const runs = await Effect.runPromise(Effect.scoped(sellInProcesses(way, Layer.orDie(backend), 8)))
+    await visit("conflicts")
+    await see("Conflicts on “stock: tea”")
+    await photographer(tab)("hot-keys")
+    await follow(ways[way][0])
+    await see("These calls have no name")
+    await photographer(tab)("unnamed")
+    const lost = async () =>
+      Number((await tab.locator('dt:text-is("Lost attempts") + dd').innerText()).replace(",", ""))
+    await expect.poll(lost, { timeout: hangMillis }).toBeGreaterThanOrEqual(runs - sales)
+  })
+
   it("keeps the load of all processes apart from that of this server", async () => {
     const { tab, visit } = await start()
     await visit("load")

@@ -20,6 +20,8 @@ export interface Query {
   readonly reverse?: boolean | undefined
 }
 
+export type ZonedSearch = LetterSearch & Pick<Query, "timeZone">
+
 export type Counted = Pick<Summary, "count" | "hasMore">
 
 /** Reads and changes the rows of a section, such as the entries of a map or the dead letters of a queue. */
@@ -37,7 +39,7 @@ export interface Section {
   readonly backoffs?: Readonly<Record<"count" | "end", Read<number>>> | undefined
   /** Only of dead letters: counts or changes all that match. */
   readonly letters?: {
-    readonly count: (search: LetterSearch) => Read<number>
-    readonly change: (action: RowAction, search: LetterSearch, report: (changed: number) => void) => Read<number>
+    readonly count: (search: ZonedSearch) => Read<number>
+    readonly change: (action: RowAction, search: ZonedSearch, report: (changed: number) => void) => Read<number>
   }
 }

@@ -3,11 +3,13 @@
  * line use it.
  */
 import * as Effect from "effect/Effect"
+import { memoize } from "effect/Function"
 import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import type { Shape } from "@weft/domain/core/values/Shape"
+import { childrenOf, Layouts } from "@weft/domain/core/values/ShapeLayout"
 import { Description, JsonCodec } from "@weft/domain/internal"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
@@ -48,28 +50,87 @@ const timeFieldsIn = (shape: Shape | undefined): ReadonlyArray<string> => {
   return shape?.t === "struct" ? Object.keys(shape.fields).filter((name) => isTime(shape.fields[name]!.shape)) : []
 }
 
-export const shapeOf = ({ handle }: Catalog.Entry) => Description.of(handle)!.base.registration.description.value
+export const shapeOf = ({ handle }: Pick<Catalog.Entry, "handle">) =>
+  Description.of(handle)!.base.registration.description.value
 
 /** The fields of a collection's values that are times, although their JSON is a number. */
 export const timeFieldsOf = (entry: Catalog.Entry): ReadonlyArray<string> => timeFieldsIn(shapeOf(entry))
 
-const cellOf = (json: Schema.Json, isOfTime: boolean): Schema.Json =>
-  isOfTime && typeof json === "number" ? dateOf(json) : truncateJson(json)
+export const keyShapeOf = ({ handle }: Catalog.Entry) => Description.of(handle)!.base.registration.description.key
 
-/**
- * Returns the JSON of a key or a value with its times as strings, as tables show them. Converts the elements of tuples,
- * and top-level fields.
- */
-export const withDates = (shape: Shape | undefined, json: Schema.Json): Schema.Json => {
-  if (typeof json === "number") return isTime(shape) ? dateOf(json) : json
-  if (Array.isArray(json))
-    return shape?.t === "array" ? json.map((part, i) => withDates(shape.elements[i]?.shape, part)) : json
-  if (!isRecord(json)) return json
-  const times = timeFieldsIn(shape).filter((name) => typeof json[name] === "number")
-  return times.length === 0
-    ? json
-    : { ...json, ...Object.fromEntries(times.map((name) => [name, dateOf(Number(json[name]))])) }
+/** What a number or a string stands for, where JSON does not show it: a time in milliseconds, or a number as text. */
+export type Meaning = "time" | "number"
+
+const meaningOf = (shape: Shape): Meaning | undefined => {
+  const type = shape.t === "coded" ? shape.type : shape
+  const encoded = shape.t === "coded" && shape.encoded.t === "leaf" ? shape.encoded.kind : undefined
+  if (encoded === "Number") return isTime(shape) ? "time" : undefined
+  if (type.t === "declared") return type.id === "effect/schema/BigDecimal" ? "number" : undefined
+  return type.t === "leaf" && (type.kind === "BigInt" || (type.kind === "Number" && encoded === "String"))
+    ? "number"
+    : undefined
 }
+
+/** The fields in the JSON of an `Option`, a `Result` or an `Exit`, and the type parameter that each holds. */
+const parameters = new Map(Object.entries({ value: 0, success: 0, failure: 1 }))
+
+const partOf = (shape: Shape, json: object, step: string): Shape | undefined => {
+  if (shape.t === "declared") return shape.of[parameters.get(step) ?? -1]
+  if (shape.t === "struct") return Object.hasOwn(shape.fields, step) ? shape.fields[step]!.shape : shape.index[0]?.[1]
+  if (shape.t !== "array" || !Array.isArray(json)) return undefined
+  return shape.elements[Number(step)]?.shape ?? shape.rest[Math.max(0, Number(step) - json.length + shape.rest.length)]
+}
+
+type Replace = (json: string | number, meaning: Meaning) => unknown
+
+/** Returns a function that replaces each part of a value's JSON that has a `Meaning`, at any depth. */
+export const replacerOf = memoize((root: Shape) => {
+  const layouts = new Layouts(root)
+  const membersOf: (shape: Shape) => ReadonlyArray<Shape> = memoize((shape: Shape) =>
+    layouts.members(shape).flatMap((member) => {
+      const encoded = "encoded" in member && meaningOf(member) === undefined ? member.encoded : undefined
+      return encoded === undefined ? [member] : membersOf(encoded)
+    })
+  )
+  const hasMeanings = memoize((shape: Shape) => {
+    const parts = new Set([shape])
+    for (const part of parts) for (const child of childrenOf(layouts.resolve(part))) parts.add(child)
+    return { value: parts.values().some((part) => meaningOf(part) !== undefined) }
+  })
+  const tagsOf = memoize((shape: Shape) => [...layouts.tags(shape)].filter(([, text]) => !text.endsWith("n")))
+  const walk = (shapes: ReadonlyArray<Shape>, json: Schema.Json, replace: Replace, isTagged = false): unknown => {
+    if (json === null || typeof json === "boolean" || !shapes.some((shape) => hasMeanings(shape).value)) return json
+    const members = shapes.flatMap((shape) => membersOf(shape))
+    if (typeof json !== "object") {
+      const [meaning, plain] =
+        typeof json === "number" ? (["time", "Number"] as const) : (["number", "String"] as const)
+      // In a union, the plain member has the JSON without a type tag.
+      const isPlain = !isTagged && members.some((member) => member.t === "leaf" && member.kind === plain)
+      return !isPlain && members.some((member) => meaningOf(member) === meaning) ? replace(json, meaning) : json
+    }
+    if (isRecord(json) && "$weft" in json && "value" in json)
+      return { ...json, value: walk(members, json["value"]!, replace, true) }
+    const own = members.filter((member) =>
+      tagsOf(member).every(([name, text]) => JSON.stringify(Object(json)[name]) === text)
+    )
+    const inner = (part: Schema.Json, step: string) =>
+      walk(
+        own.flatMap((member) => partOf(member, json, step) ?? []),
+        part,
+        replace
+      )
+    return isRecord(json)
+      ? Object.fromEntries(Object.entries(json).map(([name, part]) => [name, inner(part, name)]))
+      : json.map((part, i) => inner(part, String(i)))
+  }
+  return (json: Schema.Json, replace: Replace): unknown => walk([root], json, replace)
+})
+
+const asDate: Replace = (json, meaning) => (meaning === "time" ? dateOf(Number(json)) : json)
+
+/** Returns the JSON of a key or a value with its times as strings, as tables show them. */
+export const withDates = (shape: Shape | undefined, json: Schema.Json): Schema.Json =>
+  shape === undefined ? json : (replacerOf(shape)(json, asDate) as Schema.Json)
 
 /** With `isWhole`, the rows of a collection have their values uncut. */
 export interface Cut {
@@ -77,17 +138,16 @@ export interface Cut {
 }
 
 /** Returns a function that makes the columns of a value, or of the reason why it can't be read. */
-export const fieldsBy = (entry: Catalog.Entry & Cut) => {
-  const times = timeFieldsOf(entry)
-  return (value: Result.Result<unknown, StoreError>): Row["fields"] => {
+export const fieldsBy =
+  (entry: Catalog.Entry & Cut) =>
+  (value: Result.Result<unknown, StoreError>): Row["fields"] => {
     if (Result.isFailure(value)) return { unreadable: value.failure.reason.message }
-    const json = entry.toJson(value.success)
-    if (entry.isWhole === true) return { value: withDates(shapeOf(entry), json) }
+    const json = withDates(shapeOf(entry), entry.toJson(value.success))
+    if (entry.isWhole === true) return { value: json }
     const fields = isRecord(json) && !("$weft" in json) ? Object.entries(json) : []
-    if (fields.length === 0 || fields.length > maxColumns) return { value: cellOf(json, isTime(shapeOf(entry))) }
-    return Object.fromEntries(fields.map(([name, field]) => [name, cellOf(field, times.includes(name))]))
+    if (fields.length === 0 || fields.length > maxColumns) return { value: truncateJson(json) }
+    return Object.fromEntries(fields.map(([name, field]) => [name, truncateJson(field)]))
   }
-}
 
 const parseJson = Schema.decodeEffect(Schema.fromJsonString(Schema.Unknown))
 
@@ -97,3 +157,8 @@ export const fromId = <A>(schema: Schema.Codec<A, unknown>, id: string): Effect.
     Effect.flatMap(parseJson(id), (json) => Schema.decodeUnknownEffect(JsonCodec.of(schema))(json)),
     () => invalidInput(`${JSON.stringify(id)} does not identify a row. Nothing was read or changed`)
   )
+
+/** Whether an error says that a search text is not a valid key, being too long or NaN. A value may still contain it. */
+export const isInvalidKey = ({ reason }: StoreError): boolean =>
+  reason._tag === "InvalidInput" ||
+  (reason._tag === "LimitExceeded" && ["keyBytes", "bigintBytes"].includes(reason.limit))

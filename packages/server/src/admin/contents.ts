@@ -15,7 +15,7 @@ import * as Tx from "@weft/domain/Tx"
 import * as SpaceStatus from "@weft/tuplespace/internal/SpaceStatus"
 import { pageRows, type Row, type Rows, type Section as Summary } from "../protocol/operators/AdminResponses.ts"
 import { abridged } from "./abridged.ts"
-import { type Cut, truncateJson, dateOf, fieldsBy, fromId } from "./columns.ts"
+import { type Cut, truncateJson, dateOf, fieldsBy, fromId, keyShapeOf, withDates } from "./columns.ts"
 import { deadSection, lettersOfTopic, lettersOfWork } from "./deadLetters.ts"
 import { listEntries } from "./mapOrders.ts"
 import { removeEntry } from "./maps.ts"
@@ -97,6 +97,8 @@ export const sectionsOf = (entry: Catalog.Entry, holders = holdersOf): ReadonlyA
 export const wholeValue = (entry: EntryOf<"DCounter" | "DDoc" | "DRef">): Read<unknown> =>
   Effect.map(entry.handle.get, (found) => found ?? null)
 
+const keyCell = (entry: Catalog.Entry, key: Schema.Json) => truncateJson(withDates(keyShapeOf(entry), key))
+
 const setSection = (entry: EntryOf<"DSet">): Section => ({
   name: "elements",
   count: exactly(entry.handle.size),
@@ -104,7 +106,7 @@ const setSection = (entry: EntryOf<"DSet">): Section => ({
     const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
     const found = (yield* entry.handle.values({ after, limit: limit + 1 })).map(toJsonBy(entry.key))
     return pageOf(
-      found.map((each) => ({ id: JSON.stringify(each), cells: { element: truncateJson(each) }, fields: {} }))
+      found.map((each) => ({ id: JSON.stringify(each), cells: { element: keyCell(entry, each) }, fields: {} }))
     )
   }),
   remove: (id) => Effect.flatMap(keyOf(entry, id), entry.handle.remove)
@@ -116,7 +118,7 @@ const countersSection = (entry: EntryOf<"DCounterByKey">): Section => ({
     const after = cursor === undefined ? undefined : yield* keyOf(entry, cursor)
     const rows = (yield* entry.handle.entries({ after, limit: limit + 1 })).map(([stored, value]) => {
       const key = toJsonBy(entry.key)(stored)
-      return { id: JSON.stringify(key), cells: { key: truncateJson(key) }, fields: { value }, version: value }
+      return { id: JSON.stringify(key), cells: { key: keyCell(entry, key) }, fields: { value }, version: value }
     })
     return pageOf(rows)
   }),
@@ -221,8 +223,10 @@ export const spaceSections = (
   space: WorkOfSpace & Cut,
   holders: typeof holdersOf
 ): ReadonlyArray<Section> => {
-  const fields = (tuple: unknown) =>
-    space.isWhole === true ? { value: space.toJson(tuple) } : { tuple: abridged(space.toJson(tuple)) }
+  const fields = (tuple: unknown) => {
+    const json = withDates(space.shape, space.toJson(tuple))
+    return space.isWhole === true ? { value: json } : { tuple: abridged(json) }
+  }
   const available = Effect.map(space.available(limit + 1), (found) => firstPageOnly(found.map(rowBy(fields))))
   const takers = Effect.map(SpaceStatus.takersOf(name), (found) =>
     firstPageOnly(

@@ -9,15 +9,9 @@ import { hasMask } from "@weft/domain/core/values/Secrets"
 import { InspectTopics, StepLimit } from "@weft/domain/internal"
 import { Stamp } from "@weft/domain/Key"
 import * as Tx from "@weft/domain/Tx"
-import {
-  type LetterSearch,
-  maxCounted,
-  pageRows,
-  type Row,
-  type RowAction
-} from "../protocol/operators/AdminResponses.ts"
-import { fromId } from "./columns.ts"
-import type { Section } from "./Section.ts"
+import { maxCounted, pageRows, type Row, type RowAction } from "../protocol/operators/AdminResponses.ts"
+import { fromId, shapeOf } from "./columns.ts"
+import type { Section, ZonedSearch } from "./Section.ts"
 import { valueTest } from "./valueTest.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
 import type { Listed, Work } from "./work.ts"
@@ -31,7 +25,7 @@ interface Place {
 type Letter = Listed & Place
 
 /** What differs between the kinds of collections. */
-interface Letters extends Pick<Work, "toJson"> {
+interface Letters extends Pick<Work, "shape" | "toJson"> {
   readonly page: (
     limit: number,
     after: Place | undefined,
@@ -42,7 +36,8 @@ interface Letters extends Pick<Work, "toJson"> {
   readonly handleOf: (subscription: string | undefined) => Pick<Work["handle"], `${RowAction}DeadLetters`>
 }
 
-export const lettersOfWork = ({ handle, toJson }: Work): Letters => ({
+export const lettersOfWork = ({ handle, shape, toJson }: Work): Letters => ({
+  shape,
   toJson,
   page: (limit, after) => handle.deadLetters({ limit, after: after?.stamp }),
   placeOf: (id) =>
@@ -51,6 +46,7 @@ export const lettersOfWork = ({ handle, toJson }: Work): Letters => ({
 })
 
 export const lettersOfTopic = ({ handle, toJson }: EntryOf<"DTopic">): Letters => ({
+  shape: shapeOf({ handle }),
   toJson,
   page: (limit, after, only) =>
     InspectTopics.deadLetters(handle, limit, after && { ...after, subscription: after.subscription! }, only),
@@ -69,8 +65,8 @@ const stampBefore = ({ index, version }: Stamp): Stamp =>
   index > 0 ? new Stamp(version, index - 1) : new Stamp(version - 1, 0xffff)
 
 /** Returns whether a letter matches, or `undefined` if that depends on a value that can't be read. */
-const testOf = ({ toJson }: Letters, { error, value }: LetterSearch) => {
-  const hasValue = value === undefined ? undefined : valueTest(toJson, value)
+const testOf = ({ shape, toJson }: Letters, { error, timeZone, value }: ZonedSearch) => {
+  const hasValue = value === undefined ? undefined : valueTest(toJson, value, { shape, timeZone })
   return (letter: Letter): boolean | undefined => {
     if (error !== undefined && letter.failure?.includes(error) !== true) return false
     return hasValue === undefined || Option.getOrUndefined(Option.map(letter.value, hasValue))
@@ -83,7 +79,7 @@ const stepLetters = 256
 /** Passes the letters to `visit` in steps, while that returns `true`. A step that is too large is repeated with fewer. */
 const walk = Effect.fnUntraced(function* (
   { page }: Letters,
-  { subscription }: LetterSearch,
+  { subscription }: ZonedSearch,
   start: Place | undefined,
   visit: (some: ReadonlyArray<Letter>) => Read<boolean>
 ) {
@@ -112,7 +108,7 @@ const change = ({ handleOf }: Letters, action: RowAction, places: ReadonlyArray<
 /** Adds up what `use` returns for the matches of each step. A letter that only may match is left out. */
 const sumOverMatches = Effect.fnUntraced(function* (
   letters: Letters,
-  search: LetterSearch,
+  search: ZonedSearch,
   use: (matches: ReadonlyArray<Letter>) => Read<number>,
   report?: (sum: number) => void
 ) {
@@ -129,9 +125,9 @@ const sumOverMatches = Effect.fnUntraced(function* (
 })
 
 /** Returns a page of the letters that may match. The first page of a search also counts them. */
-const matchingPage = Effect.fnUntraced(function* (letters: Letters, search: LetterSearch, cursor: string | undefined) {
+const matchingPage = Effect.fnUntraced(function* (letters: Letters, search: ZonedSearch, cursor: string | undefined) {
   const test = testOf(letters, search)
-  const isCounting = Object.keys(search).length > 0 && cursor === undefined
+  const isCounting = Object.keys(search).some((name) => name !== "timeZone") && cursor === undefined
   const page: Array<Letter> = []
   const hasSecrets = ({ value }: Letter) => Option.exists(value, (each) => hasMask(letters.toJson(each)))
   let [count, needsSecrets] = [0, false]
@@ -162,8 +158,8 @@ export const deadSection = (letters: Letters, rowOfItem: (item: Listed) => Row):
     Effect.flatMap(letters.placeOf(id), (place) => Effect.map(change(letters, action, [place]), (count) => count > 0))
   return {
     name: "dead",
-    rows: ({ cursor, letterSearch = {} }) =>
-      Effect.map(matchingPage(letters, letterSearch, cursor), ({ page, ...rest }) => ({
+    rows: ({ cursor, letterSearch, timeZone }) =>
+      Effect.map(matchingPage(letters, { ...letterSearch, timeZone }, cursor), ({ page, ...rest }) => ({
         rows: page.map(rowOf),
         ...rest
       })),

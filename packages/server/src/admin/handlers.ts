@@ -32,7 +32,7 @@ import { editEntry, entryOf } from "./maps.ts"
 import { searchStepOf } from "./mapSearch.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames } from "./processes.ts"
-import { statsOf, statsOfQueue, hotKeysOf } from "./reports.ts"
+import { statsOf, statsOfQueue, hotKeysOf, statsOfTransaction } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
 import { collectionOf, makeAdminReads, statusOf } from "./status.ts"
 import { subscriptionsOf } from "./topics.ts"
@@ -167,12 +167,12 @@ const jobHandlers = (
       Effect.flatMap(open(queue, "write"), (found) => changeJob(found, id, action, seen)),
     "Admin.changeQueue": ({ action, queue }: Payload<"Admin.changeQueue">) =>
       Effect.flatMap(open(queue, "write"), ({ handle }) => Effect.asVoid(handle[action])),
-    "Admin.changeJobs": ({ action, list, queue, reveal, search, ...request }: Payload<"Admin.changeJobs">) =>
+    "Admin.changeJobs": ({ action, list, queue, reveal, search, timeZone, ...request }: Payload<"Admin.changeJobs">) =>
       bulk.run(
         request,
         Effect.fnUntraced(function* (report) {
           const found = yield* open(queue, "write")
-          const filter = yield* filterOf(found, { list, search })
+          const filter = yield* filterOf(found, { list, search, timeZone })
           return yield* found.handle[`${action}All`](filter, {
             onProgress: ({ changed }) => Effect.sync(() => report(changed))
           })
@@ -237,6 +237,7 @@ const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onl
     const who = yield* viewer
     const isWanted = (each: string) => each === (name ?? each) && mayRead(who, each)
     const found = yield* asServer(history(span))
+    if (kind === "transaction" && name !== undefined) return statsOfTransaction(found, name)
     const isOneQueue = kind === "queue" && name !== undefined && isWanted(name)
     return isOneQueue ? statsOfQueue(found, name, job) : statsOf(found, kind, isWanted)
   }),
@@ -277,13 +278,22 @@ const sectionHandlers = (shared: Shared, bulk: BulkRuns, viewer: Read<Viewer>) =
         invalidInput(`Rows of ${JSON.stringify(section)} have no ${action}. Nothing was changed`)
       )
     }),
-    "Admin.countLetters": ({ collection, reveal, search }: Payload<"Admin.countLetters">) =>
-      Effect.flatMap(letters(collection), ({ count }) => counted(shared, count(search))).pipe(revealIf(reveal)),
-    "Admin.changeLetters": ({ action, collection, reveal, search, ...request }: Payload<"Admin.changeLetters">) =>
+    "Admin.countLetters": ({ collection, reveal, search, timeZone }: Payload<"Admin.countLetters">) =>
+      Effect.flatMap(letters(collection), ({ count }) => counted(shared, count({ ...search, timeZone }))).pipe(
+        revealIf(reveal)
+      ),
+    "Admin.changeLetters": ({
+      action,
+      collection,
+      reveal,
+      search,
+      timeZone,
+      ...request
+    }: Payload<"Admin.changeLetters">) =>
       bulk.run(request, (report) =>
-        Effect.flatMap(letters(collection, "write"), ({ change }) => change(action, search, report)).pipe(
-          revealIf(reveal)
-        )
+        Effect.flatMap(letters(collection, "write"), ({ change }) =>
+          change(action, { ...search, timeZone }, report)
+        ).pipe(revealIf(reveal))
       ),
     "Admin.countBackoffs": ({ collection }: Payload<"Admin.countBackoffs">) =>
       Effect.flatMap(backoffs(collection), ({ count }) => counted(shared, count)),

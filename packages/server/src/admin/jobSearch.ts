@@ -13,17 +13,21 @@ import type { EntryOf } from "./Viewer.ts"
 export interface JobSelection {
   readonly list: JobList
   readonly search?: JobSearch | undefined
+  readonly timeZone?: string | undefined
 }
 
 export const hasSearch = ({ search = {} }: JobSelection): boolean => Object.keys(search).length > 0
 
-export const filterOf = Effect.fnUntraced(function* (queue: EntryOf<"DJobs">, { list, search = {} }: JobSelection) {
+export const filterOf = Effect.fnUntraced(function* (
+  queue: EntryOf<"DJobs">,
+  { list, search = {}, timeZone }: JobSelection
+) {
   const { error, group, name, value } = search
   const criteria = {
     ...(name !== undefined && { name }),
     ...(group !== undefined && { group }),
     ...(error !== undefined && { error }),
-    ...(value !== undefined && { where: yield* jobValueTest(queue, value) })
+    ...(value !== undefined && { where: yield* jobValueTest(queue, value, timeZone) })
   }
   if (list === "failing") return { state: "delayed", error: true, ...criteria } as const
   if (list !== "planned") return { state: list, ...criteria }

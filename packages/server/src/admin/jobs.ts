@@ -17,7 +17,7 @@ import * as Tx from "@weft/domain/Tx"
 import type * as Responses from "../protocol/operators/AdminResponses.ts"
 import { maxCounted, maxRows, pageRows, phaseOf, sizeOfList } from "../protocol/operators/AdminResponses.ts"
 import { abridged } from "./abridged.ts"
-import { fromId } from "./columns.ts"
+import { fromId, isInvalidKey, shapeOf, withDates } from "./columns.ts"
 import { filterOf, hasSearch, type JobSelection } from "./jobSearch.ts"
 import type { NameOf } from "./processes.ts"
 import { showOutput } from "./secrets.ts"
@@ -121,6 +121,12 @@ const failingPage = Effect.fnUntraced(function* ({ handle, name }: Queue, cursor
   }
 })
 
+/** A text that is no valid id may still be in a value. */
+const jobWithId = ({ handle }: Queue, text: string | undefined) =>
+  text === undefined
+    ? Effect.undefined
+    : Effect.catchIf(Effect.map(handle.get(text), Option.getOrUndefined), isInvalidKey, () => Effect.undefined)
+
 export const jobsIn = Effect.fnUntraced(function* (
   queue: Queue,
   { cursor, ...selection }: JobSelection & { readonly cursor?: string | undefined },
@@ -129,9 +135,14 @@ export const jobsIn = Effect.fnUntraced(function* (
   const { jobs, ...page } = yield* selection.list === "failing" && !hasSearch(selection)
     ? failingPage(queue, cursor)
     : matchingPage(queue, selection, cursor)
-  const rows = jobs.map((job) => rowOf(queue, job, nameOf)).map((row) => ({ ...row, value: abridged(row.value) }))
+  const shown = (job: DJobs.Job<unknown>) => {
+    const row = rowOf(queue, job, nameOf)
+    return { ...row, value: abridged(withDates(shapeOf(queue), row.value)) }
+  }
+  const text = selection.search?.value
+  const withId = cursor === undefined && jobs.every(({ id }) => id !== text) ? yield* jobWithId(queue, text) : undefined
   const size = sizeOfList(yield* InspectJobs.summary(queue.name), selection.list)
-  return { ...page, jobs: rows, size } satisfies Responses.Jobs
+  return { ...page, jobs: jobs.map(shown), withId: withId && shown(withId), size } satisfies Responses.Jobs
 })
 
 /** Returns how many jobs a bulk action would change. It leaves schedules, and the jobs that only may match. */

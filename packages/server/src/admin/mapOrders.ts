@@ -11,13 +11,13 @@ import type * as Schema from "effect/Schema"
 import { hasSecretAt } from "@weft/domain/core/values/Secrets"
 import { fieldOf } from "@weft/domain/core/values/Shape"
 import type * as DMap from "@weft/domain/DMap"
-import { Description, InspectMaps, toJsonBy, toJsonIn } from "@weft/domain/internal"
+import { InspectMaps, toJsonBy, toJsonIn } from "@weft/domain/internal"
 import { inAnyOrder, type SchemaContext } from "@weft/domain/internal/client"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { Bounds, Part } from "@weft/domain/Key"
 import type { StoreError } from "@weft/domain/StoreError"
 import { type By, pageRows, type Row, type Rows } from "../protocol/operators/AdminResponses.ts"
-import { truncateJson, fieldsBy, fromId, shapeOf, withDates } from "./columns.ts"
+import { truncateJson, fieldsBy, fromId, keyShapeOf, shapeOf, withDates } from "./columns.ts"
 import { type Search, type Selection, selectionsOf } from "./keySearch.ts"
 import { type AnySchema, ownOf } from "./maps.ts"
 import { Reveal, secretShapesOf } from "./secrets.ts"
@@ -240,18 +240,11 @@ export const pageIn = Effect.fnUntraced(function* (order: Order, search: Search,
   return refusal === undefined ? empty : { ...empty, refusal: `No key can match. ${refusal}.${hint}` }
 })
 
-/** Returns a function that gives the JSON of a key as people see it. */
-export const shownKeyBy = ({ context, entry: { handle, key } }: OrderedMap) => {
-  const [shape, toJson] = [Description.of(handle)!.base.registration.description.key, toJsonIn(context, key)]
-  return (at: unknown): Schema.Json => withDates(shape, toJson(at))
-}
-
-export const rowsOf = (map: OrderedMap, found: ReadonlyArray<Found>): ReadonlyArray<Row> => {
-  const { context, entry } = map
-  const [keyJson, shownKey, fields] = [toJsonIn(context, entry.key), shownKeyBy(map), fieldsBy(entry)]
+export const rowsOf = ({ context, entry }: OrderedMap, found: ReadonlyArray<Found>): ReadonlyArray<Row> => {
+  const [keyJson, fields] = [toJsonIn(context, entry.key), fieldsBy(entry)]
   return found.map(({ cells, key, value }) => ({
     id: JSON.stringify(keyJson(key)),
-    cells: { key: truncateJson(shownKey(key)), ...cells },
+    cells: { key: truncateJson(withDates(keyShapeOf(entry), keyJson(key))), ...cells },
     fields: fields(value)
   }))
 }

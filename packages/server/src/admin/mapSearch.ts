@@ -11,10 +11,10 @@ import * as Effect from "effect/Effect"
 import { identity } from "effect/Function"
 import * as Result from "effect/Result"
 import * as Schema from "effect/Schema"
+import { toJsonIn } from "@weft/domain/internal"
 import type { StoreError } from "@weft/domain/StoreError"
 import { By, pageRows, type SearchStep } from "../protocol/operators/AdminResponses.ts"
-import * as TypedText from "../text/TypedText.ts"
-import { fromId, shapeOf, withDates } from "./columns.ts"
+import { fromId, isInvalidKey, keyShapeOf, shapeOf } from "./columns.ts"
 import type { Search } from "./keySearch.ts"
 import {
   cursorAfter,
@@ -24,7 +24,6 @@ import {
   orderOf,
   pageIn,
   rowsOf,
-  shownKeyBy,
   withOrders
 } from "./mapOrders.ts"
 import { doubtfulEntriesOf } from "./olderEntries.ts"
@@ -70,11 +69,6 @@ const textOf = (position: Position): string => JSON.stringify(position)
  */
 const isIndexError = ({ reason }: StoreError) => reason._tag === "SchemaMismatch" || reason._tag === "Undecodable"
 
-/** Whether an error says that the text is not a valid key, being too long or NaN. A value may still contain it. */
-const isInvalidKey = ({ reason }: StoreError) =>
-  reason._tag === "InvalidInput" ||
-  (reason._tag === "LimitExceeded" && ["keyBytes", "bigintBytes"].includes(reason.limit))
-
 const emptyPage: FoundPage = { found: [], next: undefined }
 
 const lookUp = Effect.fnUntraced(function* (map: OrderedMap, search: Search, by: By, cursor: string | undefined) {
@@ -112,32 +106,18 @@ const charactersOf = (json: Schema.Json): number => {
   return sum
 }
 
-const isoTime = /^\d{4}-\d\d-\d\dT[\d:.]+Z$/
-
-/** Finds the text with and without the spaces around it. A day or a time finds the times within it, and no others. */
-const testOf = ({ text, timeZone }: Search): ((json: Schema.Json) => boolean) => {
-  const timesOf = (wanted: string) => {
-    const period = Result.getOrUndefined(TypedText.period(wanted, timeZone))
-    return period && ((stored: string) => (isoTime.test(stored) ? TypedText.isWithin(period, stored) : undefined))
-  }
-  const tests = Array.from(new Set([text, text.trim() || text]), (each) =>
-    valueTest<Schema.Json>(identity, each, timesOf)
-  )
-  return (json) => tests.some((test) => test(json))
-}
-
 const scanEntries = Effect.fnUntraced(function* (map: OrderedMap, search: Search, from: string | undefined) {
   const { entry, orders } = map
   const findDoubtful = yield* doubtfulEntriesOf(map, search.text.trim())
   let [compared, characters, cursor] = [0, 0, from]
-  const shape = shapeOf(entry)
-  const [matches, shownKey] = [testOf(search), shownKeyBy(map)]
-  const isInKey = (key: unknown) => matches(shownKey(key))
+  const { text, timeZone } = search
+  const isInKey = valueTest(toJsonIn(map.context, entry.key), text, { shape: keyShapeOf(entry), timeZone })
+  const matches = valueTest<Schema.Json>(identity, text, { shape: shapeOf(entry), timeZone })
   const isInValue = (value: unknown) => {
     // Hidden secrets are masked in this JSON, so no match depends on a secret.
     const json = entry.toJson(value)
     characters += charactersOf(json)
-    return matches(withDates(shape, json))
+    return matches(json)
   }
   const [found, unreadable]: [Array<Found>, Array<Found>] = [[], []]
   const isFull = () =>

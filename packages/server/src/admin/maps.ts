@@ -20,9 +20,9 @@ import type { Part } from "@weft/domain/Key"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
-import { type Entry, type EntryField, isShownPlain } from "../protocol/operators/AdminResponses.ts"
+import type { Entry, EntryField } from "../protocol/operators/AdminResponses.ts"
 import * as TypedText from "../text/TypedText.ts"
-import { fromId, timeFieldsOf } from "./columns.ts"
+import { fromId, keyShapeOf, timeFieldsOf, withDates } from "./columns.ts"
 import { asShown, secretShapesOf } from "./secrets.ts"
 import { type EntryOf, type Read } from "./Viewer.ts"
 
@@ -92,22 +92,22 @@ const fieldsOf = (schema: AnySchema, value: unknown): ReadonlyArray<EntryField> 
   const reader = TypedText.reader(schema)
   // An edit may turn the value into another struct of a union, so what all of them allow counts, too.
   const declared = new Map(reader.fields.map((field) => [field.name, field]))
-  return reader.fieldsIn(value).map(({ isRequired, name, takes }) => {
-    const { null: isNullable, text: takesText } = takes()
+  return reader.fieldsIn(value).map(({ form, isRequired, name, takes }) => {
     const ofAny = declared.get(name)
     const mayBeSecret = ofAny?.takes().secrets ?? hasRedacted(schema.ast)
     return {
       name,
       isOptional: !isRequired,
       mayBeAbsent: ofAny?.isRequired !== true,
-      isNullable,
-      takesText,
+      isNullable: takes().null,
+      form: form(),
       mayBeSecret
     }
   })
 }
 
-const inFull = (entry: StoredMap, value: Schema.Json, version: number): Entry => ({
+const inFull = (entry: StoredMap, id: string, value: Schema.Json, version: number): Entry => ({
+  key: withDates(keyShapeOf(entry), JSON.parse(id)),
   value,
   version,
   timeFields: timeFieldsOf(entry),
@@ -121,7 +121,7 @@ export const entryOf = (stored: StoredMap, id: string): Read<Entry | null> =>
     const { entry, found, own, readOnly } = yield* withEntry(stored, id)
     if (found === undefined) return null
     const value = entry.toJson(own === undefined ? found.value : yield* own.encode(found.value))
-    return { ...inFull(entry, value, found.version), readOnly }
+    return { ...inFull(entry, id, value, found.version), readOnly }
   })
 
 interface Edit {
@@ -130,21 +130,22 @@ interface Edit {
   readonly value?: Schema.Json
   readonly text?: string
   readonly fields?: ReadonlyArray<readonly [name: string, text: string]>
+  readonly json?: ReadonlyArray<readonly [name: string, text: string]>
   readonly exact?: ReadonlyArray<readonly [name: string, value: string | null]>
   readonly absent?: ReadonlyArray<string>
   readonly reveal?: boolean | undefined
+  readonly timeZone?: string | undefined
 }
 
 /** Returns the input of `TypedText` that an edit makes of the stored JSON. */
-const inputOf = ({ absent = [], exact = [], fields = [], text, value }: Edit, stored: unknown): unknown => {
+const inputOf = ({ absent = [], exact = [], fields = [], json = [], text, value }: Edit, stored: unknown): unknown => {
   if (value !== undefined) return value
   if (text !== undefined) return TypedText.parseJson(text)
   if (!Predicate.isObject(stored)) return new TypedText.Refusal("The value has no fields")
-  const typed = fields.map(([name, each]) => {
-    // A field without a value has shown no JSON, so its quotes are meant.
-    const isEmpty = !Object.hasOwn(stored, name) || stored[name] === null
-    return [name, isEmpty ? new TypedText.Cell(each) : TypedText.formField(each, isShownPlain(stored[name]))] as const
-  })
+  const typed = [
+    ...fields.map(([name, each]) => [name, new TypedText.Cell(each)] as const),
+    ...json.map(([name, each]) => [name, TypedText.parseJson(each)] as const)
+  ]
   return Object.fromEntries([...Object.entries(stored), ...typed, ...exact].filter(([name]) => !absent.includes(name)))
 }
 
@@ -199,7 +200,10 @@ export const editEntry = (stored: StoredMap, edit: Edit) =>
     const reader = TypedText.reader(entry.value!)
     const storedTimes = new Set<number>()
     reader.observe(before, new TypedText.Notation({ storedTimes }))
-    const json = reader.toJson(input, new TypedText.Notation({ prefersPoint: true, storedTimes }))
+    const json = reader.toJson(
+      input,
+      new TypedText.Notation({ prefersPoint: true, storedTimes, zoneOfDays: edit.timeZone })
+    )
     if (Result.isFailure(json)) return yield* mismatch(json.failure.message, json.failure)
     const exposed = edit.reveal === true ? undefined : exposedIn(entry.value!, before, json.success)
     if (exposed !== undefined) {
@@ -224,7 +228,7 @@ export const editEntry = (stored: StoredMap, edit: Edit) =>
   }).pipe(
     (self) => Tx.versioned(self, { label: "edit in the dashboard" }),
     Effect.map(({ value: { entry, json }, version }) =>
-      inFull(entry, edit.reveal === true ? json : entry.redact(json), version)
+      inFull(entry, edit.id, edit.reveal === true ? json : entry.redact(json), version)
     )
   )
 

@@ -12,6 +12,7 @@ import { InspectMaps } from "@weft/domain/internal"
 import * as Entries from "@weft/domain/internal/Entries"
 import { invalidInput } from "@weft/domain/internal/errors"
 import type { StoreError } from "@weft/domain/StoreError"
+import { shapeOf } from "./columns.ts"
 import type { Found, OrderedMap } from "./mapOrders.ts"
 import { fieldsIn, valueTest } from "./valueTest.ts"
 import type { EntryOf, Read } from "./Viewer.ts"
@@ -96,5 +97,11 @@ export const doubtfulEntriesOf = Effect.fnUntraced(function* ({ entry, hasMigrat
 })
 
 /** Returns the `where` of a search for jobs. A job that may match then counts as unreadable (`findJobs.ts`). */
-export const jobValueTest = ({ name, toJson }: EntryOf<"DJobs">, text: string): Read<(value: unknown) => boolean> =>
-  Effect.map(doubtsOf(name, text), (doubtAbout) => Object.assign(valueTest(toJson, text), { doubtAbout }))
+export const jobValueTest = (
+  queue: EntryOf<"DJobs">,
+  text: string,
+  timeZone?: string
+): Read<(value: unknown) => boolean> =>
+  Effect.map(doubtsOf(queue.name, text), (doubtAbout) =>
+    Object.assign(valueTest(queue.toJson, text, { shape: shapeOf(queue), timeZone }), { doubtAbout })
+  )

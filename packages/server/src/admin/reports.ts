@@ -35,15 +35,16 @@ const sumByStep = ({ steps }: History, found: ReadonlyArray<InStep>, numberOf: (
 const timesOf = (all: ReadonlyArray<Stats>): Histogram.Histogram =>
   all.map(({ times }) => times).reduce(Histogram.add, [])
 
+const isTransaction = (kind: Stats["kind"]): boolean => kind === "transaction" || kind === "unnamed"
+
 /**
  * Returns how many calls have failed. For a transaction, only the errors that its application does not expect count.
  * For a handler or a snapshot, all errors count.
  */
-const failuresOf = ({ course, errors, kind }: Stats): number =>
-  kind === "transaction" ? (course?.faults ?? 0) : errors
+const failuresOf = ({ course, errors, kind }: Stats): number => (isTransaction(kind) ? (course?.faults ?? 0) : errors)
 
 const latestError = (all: ReadonlyArray<Stats>): string | undefined =>
-  all.findLast(({ course, kind }) => kind === "transaction" && course?.fault !== undefined)?.course?.fault?.cause ??
+  all.findLast(({ course, kind }) => isTransaction(kind) && course?.fault !== undefined)?.course?.fault?.cause ??
   all.findLast(({ detail }) => detail !== "")?.detail
 
 /**
@@ -79,7 +80,7 @@ const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Re
 
 export const statsOf = (
   history: History,
-  kind: Responses.WorkKind,
+  kind: Stats["kind"],
   isWanted: (name: string) => boolean
 ): Responses.Stats => {
   const isShown = (stats: Stats) => stats.kind === kind && isWanted(stats.name)
@@ -100,6 +101,13 @@ export const statsOf = (
       .sort((a, b) => b.errors - a.errors || b.calls - a.calls)
       .slice(0, maxRows)
   }
+}
+
+/** Returns the stats of one transaction. Hot keys and problems also lead to those without a name. */
+export const statsOfTransaction = (history: History, name: string): Responses.Stats => {
+  const kinds = new Set(inSteps(history, (stats) => stats.name === name).map(([, { kind }]) => kind))
+  const isUnnamed = kinds.has("unnamed") && !kinds.has("transaction")
+  return { ...statsOf(history, isUnnamed ? "unnamed" : "transaction", (each) => each === name), isUnnamed }
 }
 
 /**
@@ -135,7 +143,7 @@ const maxHotKeys = 24
  * description count as one, such as all cells of an index. `kinds` has the kind of each collection.
  */
 export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Responses.HotKey> => {
-  const found = inSteps(history, ({ kind }) => kind === "transaction" || kind === "unnamed")
+  const found = inSteps(history, ({ kind }) => isTransaction(kind))
   const totals = Map.groupBy(sumByName(found.map(([, stats]) => stats)), ({ name }) => name)
   const words = new Map<Key, string>()
   const wordsOf = (key: Key) => words.get(key) ?? words.set(key, keyInWords(format(key), kinds)).get(key)!
@@ -165,7 +173,10 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       const steps = Map.groupBy(same, ({ step }) => step)
       const losers = Array.from(
         Map.groupBy(same, ({ name }) => name),
-        ([name, own]) => ({ name, lost: conflictsIn(own), share: shareOf(totals.get(name)![0]!, conflictsIn(own)) })
+        ([name, own]) => {
+          const [total, itsLost] = [totals.get(name)![0]!, conflictsIn(own)]
+          return { name, lost: itsLost, share: shareOf(total, itsLost), isUnnamed: total.kind === "unnamed" }
+        }
       )
       return {
         key,

@@ -1,29 +1,66 @@
 /** Decides whether a value matches what a person searches for. The searches of jobs and of maps both use this. Pure. */
 import * as Predicate from "effect/Predicate"
+import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
+import { typeId } from "@weft/domain/core/typeId"
 import { isMask } from "@weft/domain/core/values/Secrets"
+import type { Shape } from "@weft/domain/core/values/Shape"
+import * as TypedText from "../text/TypedText.ts"
+import { dateOf, type Meaning, replacerOf } from "./columns.ts"
 
-const isNested = (json: unknown): json is Readonly<Record<string, unknown>> => Predicate.isObjectOrArray(json)
+/** A number or a string of JSON, with what its Schema makes of it. */
+class Meant {
+  static readonly is = typeId(this, "Meant")
+  readonly json: string | number
+  readonly meaning: Meaning
 
-/** Returns a test of whether a text means a string, however that is spelled. Where it gives `undefined`, spelling decides. */
-type Synonyms = (text: string) => ((stored: string) => boolean | undefined) | undefined
+  constructor(json: string | number, meaning: Meaning) {
+    this.json = json
+    this.meaning = meaning
+  }
+}
+
+const isNested = (json: unknown): json is Readonly<Record<string, unknown>> =>
+  Predicate.isObjectOrArray(json) && !Meant.is(json)
+
+/** Tests a part of a value that has no parts itself. */
+type Test = (part: unknown) => boolean
+
+const isoTime = /^(\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[+-]\d\d:\d\d))(\[.+\])?$/
 
 /**
- * Returns a test of whether some JSON contains the text. The mask of a hidden secret never matches, or a search for
- * "act" would find every value with a secret.
+ * Returns a test of whether a part is the text, or `contains` it. A day or a time finds the times within it, and no
+ * others. A number finds itself in any spelling.
  */
-const containing = (text: string, synonymsOf?: Synonyms) => {
-  const isSynonym = synonymsOf?.(text)
+const testOf = (text: string, timeZone: string | undefined, contains: boolean): Test => {
+  const period = Result.getOrUndefined(TypedText.period(text, timeZone))
+  // As a part of a value, `007` or `+49` is rather a code than a number.
+  const isNumber = contains && !/[.,]/.test(text) ? undefined : TypedText.numberTest(text)
   // Making the text of a number is slow, and most searches have a letter that no number has.
   const mayBeInNumber = /^[\d.e+-]*$/.test(text)
-  const contains = (json: unknown): boolean => {
-    if (typeof json === "string") return isSynonym?.(json) ?? json.includes(text)
-    if (!isNested(json)) return (mayBeInNumber || typeof json !== "number") && String(json).includes(text)
-    if (Array.isArray(json)) return json.some(contains)
-    for (const name in json) if (contains(json[name])) return !isMask(json)
-    return false
+  const isSpelled = (stored: string) => (contains ? stored.includes(text) : stored === text)
+  const isInString = (stored: string) => {
+    const time = period && isoTime.exec(stored)
+    if (!time) return isSpelled(stored)
+    // A time with a zone of its own is shown as it is stored.
+    return TypedText.isWithin(period, time[1]!) || (!stored.endsWith("Z") && stored.startsWith(text))
   }
-  return contains
+  return (part) => {
+    if (typeof part === "string") return isInString(part)
+    if (typeof part === "number") return (mayBeInNumber && isSpelled(String(part))) || isNumber?.(part) === true
+    if (!Meant.is(part)) return isSpelled(String(part))
+    const { json, meaning } = part
+    if (meaning === "time") return String(json) === text || isInString(dateOf(Number(json)))
+    return isSpelled(String(json)) || isNumber?.(json) === true
+  }
+}
+
+/** The mask of a hidden secret never matches, or a search for "act" would find every value with a secret. */
+const hasPart = (json: unknown, test: Test): boolean => {
+  if (!isNested(json)) return test(json)
+  if (Array.isArray(json)) return json.some((each) => hasPart(each, test))
+  for (const name in json) if (hasPart(json[name], test)) return !isMask(json)
+  return false
 }
 
 /** Whether some JSON only wraps its `value`: that of `Option.some`, or the type tag of a member of a union. */
@@ -31,36 +68,48 @@ const isWrapper = (json: unknown): json is { readonly value: unknown } =>
   isNested(json) && "value" in json && (json["_tag"] === "Some" || "$weft" in json)
 
 /** An array has the field if one of its items does. */
-const hasField = (json: unknown, path: ReadonlyArray<string>, isWanted: (text: string) => boolean): boolean => {
-  if (Array.isArray(json)) return json.some((each) => hasField(each, path, isWanted))
-  if (isWrapper(json) && hasField(json.value, path, isWanted)) return true
+const hasField = (json: unknown, path: ReadonlyArray<string>, test: Test): boolean => {
+  if (Array.isArray(json)) return json.some((each) => hasField(each, path, test))
+  if (isWrapper(json) && hasField(json.value, path, test)) return true
   const [name, ...rest] = path
-  if (name === undefined) return !isNested(json) && isWanted(String(json))
-  return isNested(json) && Object.hasOwn(json, name) && hasField(json[name], rest, isWanted)
+  if (name === undefined) return !isNested(json) && test(json)
+  return isNested(json) && Object.hasOwn(json, name) && hasField(json[name], rest, test)
 }
 
-const comparison = /^([^=\s]*)=(.*)$/s
+const comparison = /^([^=]*)=(.*)$/s
 
 /** Returns the path of the field that a text such as `order.id=17` compares. */
 export const fieldsIn = (text: string): ReadonlyArray<string> | undefined =>
   comparison
     .exec(text)?.[1]!
+    .trim()
     .split(".")
     .filter((name) => name !== "")
 
+interface Options {
+  /** That of the values. Without it, times that are stored as numbers count as numbers, and decimals as strings. */
+  readonly shape?: Shape | undefined
+  /** The zone of days, and of times that name none. Default: UTC. */
+  readonly timeZone?: string | undefined
+}
+
 /**
  * Returns a test of values. `17` finds every value with a string or a number that contains "17". `order.id=17` finds
- * the values whose field `order.id` equals 17, and `=17` those that equal 17 as a whole.
+ * the values whose field `order.id` equals 17, and `=17` those that equal 17 as a whole. Spaces around the text and
+ * around the equals sign may be left out, and so may quotes around the value.
  */
-export const valueTest = <A>(toJson: (value: A) => Schema.Json, text: string, synonymsOf?: Synonyms) => {
-  const [, path, wanted = ""] = comparison.exec(text) ?? []
-  const isSynonym = synonymsOf?.(wanted)
-  const isWanted = (stored: string) => isSynonym?.(stored) ?? stored === wanted
-  const fields = fieldsIn(text)
-  const contains = containing(text, synonymsOf)
+export const valueTest = <A>(toJson: (value: A) => Schema.Json, text: string, { shape, timeZone }: Options = {}) => {
+  const [fields, wanted = ""] = [fieldsIn(text), comparison.exec(text)?.[2]]
+  const spellings = new Set([wanted, wanted.trim(), wanted.trim().replace(/^"(.*)"$/s, "$1")])
+  const equalities = fields === undefined ? [] : Array.from(spellings, (each) => testOf(each, timeZone, false))
+  // The text may also be a part of a URL, which has an equals sign of its own.
+  const contains = fields?.length === 0 ? undefined : testOf(text.trim() || text, timeZone, true)
+  const replacer = shape && replacerOf(shape)
   return (value: A): boolean => {
-    const json = toJson(value)
-    // The text may also be a part of a URL, which has an equals sign of its own.
-    return (fields !== undefined && hasField(json, fields, isWanted)) || (path !== "" && contains(json))
+    const plain = toJson(value)
+    const json = replacer === undefined ? plain : replacer(plain, (part, meaning) => new Meant(part, meaning))
+    return (
+      equalities.some((test) => hasField(json, fields!, test)) || (contains !== undefined && hasPart(json, contains))
+    )
   }
 }

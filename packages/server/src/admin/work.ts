@@ -8,6 +8,7 @@ import type * as Schema from "effect/Schema"
 import type * as Catalog from "@weft/domain/Catalog"
 import type { Key } from "@weft/domain/core/keys/Key"
 import { encodePart } from "@weft/domain/core/keys/KeyCodec"
+import type { Shape } from "@weft/domain/core/values/Shape"
 import { Description, InspectItems, InspectProcesses } from "@weft/domain/internal"
 import { getSpace } from "@weft/domain/internal/Catalog"
 import type { Store } from "@weft/domain/Store"
@@ -32,6 +33,8 @@ export type InFlight = DeadLetter<unknown> & { readonly key: Key }
 type Tuples = Schema.Codec<ReadonlyArray<unknown>, unknown>
 
 export interface Work extends Pick<Catalog.Entry, "toJson"> {
+  /** That of its values. */
+  readonly shape: Shape | undefined
   readonly handle: Pick<
     TupleSpace<any, {}, Store>,
     "deadLetters" | "retryDeadLetters" | "removeDeadLetters" | "retryDelayed"
@@ -57,7 +60,7 @@ export const workOfQueue = ({ handle, toJson }: EntryOf<"DQueue" | "DPriorityQue
   const delayed = (limit: number, after?: Key) =>
     Effect.flatMap(base.now, (now) => delayedUnder(base, prefix, limit, after ?? prefix + encodePart(now)))
   const backoffs = InspectItems.countBackoffs(base, prefix, (tx, item) => queueCells!.isInBackoff(tx, item))
-  return { handle, toJson, inFlight, delayed, backoffs }
+  return { handle, toJson, shape: base.registration.description.value, inFlight, delayed, backoffs }
 }
 
 /** The items that takes would get next. */
@@ -86,6 +89,7 @@ export const workOfSpace = Effect.fnUntraced(function* (
   return {
     handle: space,
     toJson,
+    shape: base.registration.description.value,
     available: (limit) => InspectItems.unexpiredListed(base, keys.tuples, limit),
     inFlight: (limit, after) => InspectItems.listed(base, keys.inFlight, limit, after),
     delayed: (limit, after) => delayedUnder(base, keys.delayed, limit, after),

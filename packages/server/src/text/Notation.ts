@@ -25,6 +25,8 @@ export interface Options extends Conventions {
   readonly hasOneType?: boolean | undefined
   /** For an edit: gets the times of the observed value, which are known to be milliseconds. */
   readonly storedTimes?: Set<number> | undefined
+  /** For an edit: the zone in which a day without a time begins. Default: UTC. */
+  readonly zoneOfDays?: string | undefined
 }
 
 /**

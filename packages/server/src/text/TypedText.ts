@@ -8,7 +8,7 @@
  *   is optional, else `null` or `None` if the Schema has that, else an empty string, else refused. A string keeps its
  *   spaces, and everything else is trimmed. A value with parts is JSON in its cell.
  * - `parseJson(text)`: JSON with all its digits. If it is not JSON, reading it gives the refusal.
- * - `argument(text)` and `formField(text, wasString)`: text that may be either, from a command line or an editor.
+ * - `argument(text)`: text that may be either, from a command line.
  * - A plain object or an array of inputs. So a row is `{ name: new Cell(…), joined: new Cell(…) }`, and you may take a
  *   field out of parsed JSON and give it to another reader.
  *
@@ -29,21 +29,23 @@ import * as Predicate from "effect/Predicate"
 import * as Result from "effect/Result"
 import type * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
+import { scientificOf } from "@weft/domain/core/values/rounding"
 import { hasRedacted, JsonCodec } from "@weft/domain/internal"
 import { converterOf, isOptional, takesNull, takesText } from "./converters.ts"
 import { type Period, readPeriod } from "./dates.ts"
 import { decoderOf } from "./decoder.ts"
-import { tooDeep } from "./input.ts"
+import { mayBeThousands, tooDeep } from "./input.ts"
 import { literalsOf, structsOf } from "./layers.ts"
 import { merged } from "./merge.ts"
 import { Notation } from "./Notation.ts"
+import { readDecimal } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
-import { isInstant } from "./scalars.ts"
+import { type Form, formOf, isInstant } from "./scalars.ts"
 
 export { isTimeZone } from "./dates.ts"
 export { firstIssueOf } from "./decoder.ts"
 export type { Conventions } from "./Notation.ts"
-export { argument, Cell, formField, parseJson, Readings } from "./input.ts"
+export { argument, Cell, parseJson, Readings } from "./input.ts"
 export { EmptyCells } from "./merge.ts"
 export { Notation, Refusal }
 
@@ -54,6 +56,8 @@ export interface Field {
   readonly isRequired: boolean
   /** What it may hold. */
   readonly takes: () => { readonly null: boolean; readonly text: boolean; readonly secrets: boolean }
+  /** How an editor writes it. */
+  readonly form: () => Form
   /** Its own fields, if it is a struct. */
   readonly fields: () => ReadonlyArray<Field>
   readonly hasRest: () => boolean
@@ -82,6 +86,10 @@ const fieldOf = (name: string, isRequired: boolean, types: ReadonlyArray<SchemaA
   name,
   isRequired,
   takes: () => ({ null: types.some(takesNull), text: types.some(takesText), secrets: types.some(hasRedacted) }),
+  form: () => {
+    const [form = "JSON", ...others] = new Set(types.map(formOf))
+    return others.length === 0 ? form : "JSON"
+  },
   fields: () => fieldsOf(types),
   hasRest: () => types.some(hasRest)
 })
@@ -145,6 +153,16 @@ export const isTime = (schema: Schema.Codec<unknown, unknown>): boolean => isIns
 export const period = (text: string, timeZone = "UTC"): Result.Result<Period, Refusal> => {
   const read = readPeriod(text.trim(), { notation: new Notation({ timeZone }), isObserving: false })
   return read instanceof Refusal ? Result.fail(read) : Result.succeed(read)
+}
+
+/** Returns a test for the number that a search means, if any. It takes a number, or the JSON of a decimal. */
+export const numberTest = (text: string): ((stored: number | string) => boolean) | undefined => {
+  // An amount may be written with all its places, as in `1.500`.
+  const notation = new Notation(mayBeThousands.test(text) ? { decimal: "point" } : { prefersPoint: true })
+  const decimal = readDecimal(text, false, { notation, isObserving: false })
+  if (decimal instanceof Refusal) return undefined
+  const [number, { digits }] = [Number(decimal), scientificOf(decimal)]
+  return (stored) => Number(stored) === number && scientificOf(String(stored)).digits === digits
 }
 
 /** `time` is in ISO 8601, or in milliseconds. */

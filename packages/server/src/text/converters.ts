@@ -38,6 +38,7 @@ const compile = (ast: AST): Convert => {
   const one: Convert = scalar === undefined ? compositeOf(ast) : (input, reading) => scalar(unwrapped(input), reading)
   const convert: Convert = (input, reading) => {
     if (input instanceof Kept) return input.json
+    if (input instanceof Refusal) return input
     if (isBytes && input instanceof Cell && /^0x(?:[\da-f]{2})+$/i.test(input.text))
       return new Refusal("may be hexadecimal. Write base64, or if it is that, load JSON Lines", { text: input.text })
     return input instanceof Readings ? firstReading(input, (each) => one(each, reading), accepts) : one(input, reading)

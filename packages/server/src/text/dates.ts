@@ -184,13 +184,14 @@ const offsetMillis = (offset: string): number =>
     ? 0
     : (offset[0] === "-" ? -60_000 : 60_000) * (Number(offset.slice(1, 3)) * 60 + Number(offset.slice(4)))
 
-/** Returns milliseconds since 1970. A day without a time begins at midnight in UTC, as in JavaScript. */
+/** Returns milliseconds since 1970. By default, a day without a time begins at midnight in UTC, as in JavaScript. */
 export const readInstant = (text: string, reading: Reading): number | Refusal => {
   const written = parse(text, reading)
   if (written instanceof Refusal) return written
   const { hasTime, offset, wallMillis } = written
-  if (written.zone === undefined && (offset !== undefined || !hasTime)) return wallMillis - offsetMillis(offset ?? "Z")
-  const zone = written.zone ?? reading.notation.given.timeZone
+  const { timeZone, zoneOfDays } = reading.notation.given
+  const zone = written.zone ?? (offset !== undefined ? undefined : hasTime ? timeZone : zoneOfDays)
+  if (zone === undefined && (offset !== undefined || !hasTime)) return wallMillis - offsetMillis(offset ?? "Z")
   if (zone === undefined) return withoutZone(text, "2025-01-31T14:30Z or 2025-01-31T14:30+01:00")
   return inZone(text, written, zone)
 }

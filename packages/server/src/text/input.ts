@@ -98,12 +98,6 @@ export const argument = (text: string): unknown => {
   return new Readings([json, text, new Cell(text)], /^\s*["{[]/.test(text) ? 0 : 2)
 }
 
-/** A field of a form. One that showed a string without quotes stays a string if it can, unless it is empty or `null`. */
-export const formField = (text: string, wasString: boolean): unknown => {
-  if (text.trim() === "" || text === "null") return new Cell(text)
-  return wasString ? new Readings([text, new Cell(text)], 1) : argument(text)
-}
-
 export const isObject = (input: unknown): input is Readonly<Record<string, unknown>> =>
   typeof input === "object" && input !== null && Object.getPrototypeOf(input) === Object.prototype
 

@@ -1,4 +1,5 @@
 /** Converts typed text to the JSON of a value without parts. */
+import { isString } from "effect/Predicate"
 import * as Schema from "effect/Schema"
 import type * as SchemaAST from "effect/SchemaAST"
 import { JsonCodec } from "@weft/domain/internal"
@@ -6,7 +7,7 @@ import { readInstant, readZoned } from "./dates.ts"
 import { readDuration } from "./durations.ts"
 import { dayInDigits, epochPattern, readEpoch } from "./epochs.ts"
 import { Cell, type Convert, isObject, LongNumber, mayBeThousands, type Reading, readingOf } from "./input.ts"
-import { idOf, jsonNodeOf, type Layer, layersOf, literalsOf, membersOf, representationOf } from "./layers.ts"
+import { hasLayer, idOf, jsonNodeOf, type Layer, layersOf, literalsOf, membersOf, representationOf } from "./layers.ts"
 import { readDecimal, toBigDecimal, toInteger, toNumber } from "./numbers.ts"
 import { Refusal } from "./Refusal.ts"
 
@@ -89,11 +90,12 @@ const epochOf = (input: unknown): string | undefined => {
   return text !== undefined && epochPattern.test(text) ? text : undefined
 }
 
-const spelledInstant = spelled("a date", (text, reading) =>
-  surelyValid.test(text)
+const spelledInstant = spelled("a date", (text, reading) => {
+  const mayKeep = reading.notation.given.zoneOfDays === undefined
+  return mayKeep && surelyValid.test(text)
     ? text
-    : then(readInstant(text, reading), (at) => (isoInUtc.test(text) ? text : new Date(at).toISOString()))
-)
+    : then(readInstant(text, reading), (at) => (mayKeep && isoInUtc.test(text) ? text : new Date(at).toISOString()))
+})
 
 const instant: Convert = (input, reading) => {
   const own = input instanceof Cell ? readingOf(input, reading) : reading
@@ -198,22 +200,36 @@ const oneOf = (literals: ReadonlyArray<unknown>): Convert => {
 /** What decodes the text or the number of a type. A Schema with other code gives that text a meaning of its own. */
 const decoderOf = (link: SchemaAST.Link | undefined): unknown => link?.transformation.decode
 
+/**
+ * How an editor shows and reads a field. A `text` is its own value, and `JSON` is parsed. The others are cells of one
+ * type, so none of them can be taken for a value of another.
+ */
+export type Form = "text" | "JSON" | "number" | "date" | "duration" | "boolean" | "choice"
+
+const transformed = [
+  [instant, "date", Schema.Date, Schema.DateFromString, Schema.DateTimeUtc, Schema.DateTimeUtcFromString],
+  [millis, "date", Schema.DateFromMillis, Schema.DateTimeUtcFromMillis],
+  [spelled("a date", readZoned), "date", Schema.DateTimeZoned, Schema.DateTimeZonedFromString],
+  [exact("a whole number", true, toInteger), "number", Schema.BigInt, Schema.BigIntFromString],
+  [exact("a number", false, toBigDecimal), "number", Schema.BigDecimal, Schema.BigDecimalFromString],
+  [numberAsText, "number", Schema.NumberFromString],
+  [durationAsMillis, "number", Schema.DurationFromMillis],
+  [durationAsText, "duration", Schema.DurationFromString]
+] as const
+
 const convertersByDecoder = new Map(
-  (
-    [
-      [instant, Schema.Date, Schema.DateFromString, Schema.DateTimeUtc, Schema.DateTimeUtcFromString],
-      [millis, Schema.DateFromMillis, Schema.DateTimeUtcFromMillis],
-      [spelled("a date", readZoned), Schema.DateTimeZoned, Schema.DateTimeZonedFromString],
-      [exact("a whole number", true, toInteger), Schema.BigInt, Schema.BigIntFromString],
-      [exact("a number", false, toBigDecimal), Schema.BigDecimal, Schema.BigDecimalFromString],
-      [numberAsText, Schema.NumberFromString],
-      [durationAsMillis, Schema.DurationFromMillis],
-      [durationAsText, Schema.DurationFromString]
-    ] as const
-  ).flatMap(([convert, ...schemas]) =>
+  transformed.flatMap(([convert, _, ...schemas]) =>
     schemas.map((schema) => [decoderOf(JsonCodec.of(schema).ast.encoding![0]), convert] as const)
   )
 )
+
+const formsByConverter = new Map<Convert | undefined, Form>([
+  ...transformed.map(([convert, form]) => [convert, form] as const),
+  [string, "text"],
+  [anyNumber, "number"],
+  [wholeNumber, "number"],
+  [boolean, "boolean"]
+])
 
 const checksOf = (checks: ReadonlyArray<SchemaAST.Check<any>> = []): ReadonlyArray<SchemaAST.Check<any>> =>
   checks.flatMap((check) => (check._tag === "FilterGroup" ? [check, ...checksOf(check.checks)] : [check]))
@@ -236,6 +252,20 @@ export const isInstant = (ast: AST): boolean => {
   const [convert, json] = [scalarOf(ast), jsonNodeOf(ast)]
   if (convert !== undefined || json._tag !== "Union") return convert === instant || convert === millis
   return membersOf(json).every((member) => scalarOf(member) === nothing || isInstant(member))
+}
+
+const isNothing = (ast: AST): boolean => scalarOf(ast) === nothing || layersOf(ast)[0]!.ast._tag === "Undefined"
+
+/** Apart from `null` and `undefined`, only JSON tells the members of a union apart, unless all are strings. */
+export const formOf = (ast: AST): Form => {
+  const [known, literals, json] = [formsByConverter.get(scalarOf(ast)), literalsOf(ast), jsonNodeOf(ast)]
+  if (known !== undefined) return known
+  if (literals !== undefined) return new Set(literals.map((each) => typeof each)).size === 1 ? "choice" : "JSON"
+  if (json._tag !== "Union") return "JSON"
+  if (hasLayer(ast, "Duration")) return "duration"
+  const members = membersOf(json).filter((member) => !isNothing(member))
+  if (members.length === 1) return formOf(members[0]!)
+  return members.every((each) => literalsOf(each)?.every(isString) ?? isText(each)) ? "text" : "JSON"
 }
 
 /** Returns `undefined` for a node with parts. */

@@ -10,7 +10,10 @@ import { hotKeysOf, statsOf } from "../../src/admin/reports.ts"
 import { run } from "../support/served.ts"
 import { sales, sellInProcesses, ways } from "./contention.ts"
 
-it.each(Record.keys(ways).flatMap((way) => [1, 8].map((concurrency) => [way, concurrency] as const)))(
+// Only a name makes a transaction report all its calls. `lostAttemptsLaw` covers the others.
+const named = Record.keys(ways).filter((way) => way !== "transaction without a name")
+
+it.each(named.flatMap((way) => [1, 8].map((concurrency) => [way, concurrency] as const)))(
   "each run counts once: %s, with %i calls at a time",
   (way, concurrency) => {
     const backend = Layer.succeed(Backend, MemoryBackend.make())

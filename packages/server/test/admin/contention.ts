@@ -20,6 +20,7 @@ const sums = DDoc.make("sums", { value: Schema.Struct({ tea: Schema.Int }), init
 export const ways = {
   transaction: ["sell", "stock"],
   "transaction on a RemoteStore": ["sell", "stock"],
+  "transaction without a name": ["(no name)", "stock"],
   "server function": ["sell.call", "stock"],
   "server function on a RemoteStore": ["sell.call", "stock"],
   "update of a client's map": ["stock.replace", "stock"],
@@ -78,7 +79,8 @@ export const sellInProcesses = Effect.fnUntraced(function* (
     )
   yield* Effect.provide(stock.set("tea", 0), store)
   if (way.startsWith("transaction")) {
-    yield* inProcesses([store, store, store, store], Tx.transactWith(body, { label: "sell" }))
+    const label = way === "transaction without a name" ? undefined : "sell"
+    yield* inProcesses([store, store, store, store], Tx.transactWith(body, { label }))
     return runs
   }
   const urls = [yield* server, yield* server]

@@ -38,11 +38,19 @@ it.each([true, false])("fields can be set to null, to exact text, or left out; w
       const admin = yield* client
       yield* plain.set(1, ada)
       const { fields } = (yield* admin["Admin.entry"](address))!
-      const those = (flag: "isOptional" | "isNullable" | "takesText" | "mayBeSecret") =>
+      const those = (flag: "isOptional" | "isNullable" | "mayBeSecret") =>
         fields!.flatMap((field) => (field[flag] ? field.name : [])).toSorted()
       expect(those("isOptional")).toEqual(["note", "token"])
       expect(those("isNullable")).toEqual(["nickname", "rank"])
-      expect(those("takesText")).toEqual(expect.arrayContaining(["email", "nickname", "note"]))
+      const forms = Object.fromEntries(fields!.map(({ form, name }) => [name, form]))
+      expect(forms).toEqual({
+        email: "text",
+        nickname: "text",
+        note: "text",
+        rank: "JSON",
+        home: "JSON",
+        token: "text"
+      })
       expect(those("mayBeSecret")).toEqual(["token"])
 
       const outcome = yield* edit({

@@ -62,7 +62,7 @@ it.each([true, false])("the editor saves what was typed, or refuses; with the ap
       const { note: _, ...kept } = ada
       const saved = Option.getOrThrow(yield* people.get(1))
       const [born, seen] = [new Date("1985-01-31"), DateTime.makeUnsafe("2025-01-31")]
-      expect(saved).toEqual({ ...kept, born, seen, visits: 1.5, nickname: null, code: "8" })
+      expect(saved).toEqual({ ...kept, born, seen, visits: 1.5, nickname: null, code: 8 })
       expect(Redacted.value(saved.token)).toBe("SECRET")
     }).pipe(Effect.provide(served({ collections: hasHandle ? [people] : [] })))
   )

@@ -229,6 +229,8 @@ export const phaseOf = (state: JobState): JobState | "open" =>
   state === "completed" || state === "dead" || state === "cancelled" ? state : "open"
 
 export const Jobs = Struct({
+  /** The job whose id is the searched value, in whatever list it is, unless `jobs` has it. Its id makes it no match. */
+  withId: optional(Job),
   jobs: List(Job),
   next: optional(Text),
   /** On the first page of a search: how many jobs match. It stops counting at 1,000, or sooner for large jobs. */
@@ -453,13 +455,16 @@ export const EntryField = Struct({
   /** Whether the value can do without it, at least as another struct of its union. */
   mayBeAbsent: Flag,
   isNullable: Flag,
-  takesText: Flag,
+  /** How the editor shows it, and how that text is read. */
+  form: Literals(["text", "JSON", "number", "date", "duration", "boolean", "choice"]),
   mayBeSecret: Flag
 })
 export type EntryField = typeof EntryField.Type
 
 /** One entry of a map, in full. */
 export const Entry = Struct({
+  /** As tables show it. */
+  key: Json,
   value: Json,
   version: Num,
   /** The fields whose numbers are times. */
@@ -477,9 +482,6 @@ export const EditOutcome = Schema.Union([
   Struct({ saved: Entry }),
   Struct({ refusal: Text, path: List(Schema.Union([Text, Num])) })
 ])
-
-/** The editor shows a string without quotes, unless a browser would lose its carriage returns. All else is JSON. */
-export const isShownPlain = (field: unknown): field is string => typeof field === "string" && !field.includes("\r")
 
 export const Subscription = Struct({
   name: Text,

@@ -100,10 +100,10 @@ const bulk = {
   bulkId: Schema.optional(Schema.String.check(Schema.isMaxLength(100))),
   seenAt: Schema.optional(Responses.Moment)
 }
-/** The zone of the days that a search names, and of its times without one. Default: UTC. */
+/** The zone of the days that a search or an edit names, and of a search's times without one. Default: UTC. */
 const timeZone = Schema.optional(Schema.String)
-const jobSelection = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), reveal }
-const letterSelection = { collection, search: Responses.LetterSearch, reveal }
+const jobSelection = { list: Responses.JobList, search: Schema.optionalKey(Responses.JobSearch), timeZone, reveal }
+const letterSelection = { collection, search: Responses.LetterSearch, timeZone, reveal }
 
 export class AdminRpcs extends RpcGroup.make(
   /** What is wrong, and all queues and collections that the caller may read. */
@@ -239,7 +239,8 @@ export class AdminRpcs extends RpcGroup.make(
    * Replaces the value of a map's entry. Fails with `InvalidInput` if the value does not match its Schema, if it has a
    * redaction marker in place of a secret, or if `version` is outdated. The new value is `value`, or else the JSON in
    * `text`, or else the stored value with the typed `fields`. All three are read by the rule for typed text.
-   * Beside `fields`, the `exact` ones get just this string or `null`, and the `absent` ones are removed.
+   * Beside `fields`, the `json` ones must be JSON, the `exact` ones get just this string or `null`, and the `absent` ones
+   * are removed.
    *
    * `withOutcome` returns the saved entry, and a refusal of its value in place of the error.
    */
@@ -252,9 +253,11 @@ export class AdminRpcs extends RpcGroup.make(
       value: Schema.optionalKey(Schema.Json),
       text: Schema.optionalKey(Schema.String),
       fields: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String]))),
+      json: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.String]))),
       exact: Schema.optionalKey(Schema.Array(Schema.Tuple([Schema.String, Schema.NullOr(Schema.String)]))),
       absent: Schema.optionalKey(Schema.Array(Schema.String)),
       withOutcome: Schema.optionalKey(Schema.Boolean),
+      timeZone,
       reveal
     },
     Schema.UndefinedOr(Responses.EditOutcome)

@@ -5,7 +5,7 @@
  */
 import * as Schema from "effect/Schema"
 
-const { Array: List, Literals, NullOr, Number: Num, optional, String: Text, Struct } = Schema
+const { Array: List, Boolean: Flag, Literals, NullOr, Number: Num, optional, String: Text, Struct } = Schema
 
 /**
  * How far to look back: 10 minutes in steps of 10 seconds, an hour in minutes, a day in steps of 10 minutes, or a week
@@ -55,7 +55,9 @@ export const Stats = Struct({
   /** At most `maxRows`. Those with most errors come first, and then those with most calls. */
   rows: List(NameStats),
   /** Set only if one queue is selected: the statistics for each job name in that queue. */
-  jobs: optional(List(NameStats))
+  jobs: optional(List(NameStats)),
+  /** Whether the one selected transaction has no name. Then only the calls that have lost an attempt or failed count. */
+  isUnnamed: optional(Flag)
 })
 export type Stats = typeof Stats.Type
 
@@ -70,8 +72,8 @@ export const HotKey = Struct({
   lostByStep: List(Num),
   /**
    * The transactions, most conflicts first. `share` is the fraction of their attempts that has conflicted on this key,
-   * from 0 to 1.
+   * from 0 to 1. If it `isUnnamed`, its calls that win at once are not reported, so that is the share of its retries.
    */
-  losers: List(Struct({ name: Text, lost: Num, share: Num }))
+  losers: List(Struct({ name: Text, lost: Num, share: Num, isUnnamed: Flag }))
 })
 export type HotKey = typeof HotKey.Type
