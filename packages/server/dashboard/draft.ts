@@ -104,7 +104,7 @@ export const jsonTextOf = ({ base, fields }: Draft): string => {
     if (form === "absent") return []
     if (form === "null") return line("null")
     // Broken JSON stays broken. In quotes, it would be saved as a string.
-    const isBare = form === "JSON" || (form !== "text" && typeof stored !== "string" && isJson(typed.text))
+    const isBare = form === "JSON" || ((form === "number" || form === "boolean") && isJson(typed.text))
     return line(isBare ? typed.text : JSON.stringify(typed.text))
   })
   return `{\n${lines.join(",\n")}\n}`

@@ -348,7 +348,9 @@ const union = (ast: SchemaAST.Union): Convert => {
   const forNumbers = hasText ? members.filter(({ isTagged }) => !isTagged) : members
   const convert = parsing((input, reading) => {
     const isNumber = typeof input === "number" || input instanceof LongNumber
-    return isExact(input, reading) ? input : firstOf(isNumber ? forNumbers : members, input, reading)
+    // A long number that JavaScript prints just so may be the JSON of a number, and must not become a `bigint`.
+    const json = input instanceof LongNumber && String(Number(input.text)) === input.text ? Number(input.text) : input
+    return isExact(json, reading) ? json : firstOf(isNumber ? forNumbers : members, input, reading)
   })
   return (input, reading) =>
     hasText && input instanceof Cell ? besideText(members, input, reading) : convert(input, reading)

@@ -256,11 +256,16 @@ export const isInstant = (ast: AST): boolean => {
 
 const isNothing = (ast: AST): boolean => scalarOf(ast) === nothing || layersOf(ast)[0]!.ast._tag === "Undefined"
 
+const formOfLiterals = (literals: ReadonlyArray<unknown>): Form => {
+  const [type, ...others] = new Set(literals.map((each) => typeof each))
+  return others.length > 0 ? "JSON" : type === "number" || type === "boolean" ? type : "choice"
+}
+
 /** Apart from `null` and `undefined`, only JSON tells the members of a union apart, unless all are strings. */
 export const formOf = (ast: AST): Form => {
   const [known, literals, json] = [formsByConverter.get(scalarOf(ast)), literalsOf(ast), jsonNodeOf(ast)]
   if (known !== undefined) return known
-  if (literals !== undefined) return new Set(literals.map((each) => typeof each)).size === 1 ? "choice" : "JSON"
+  if (literals !== undefined) return formOfLiterals(literals)
   if (json._tag !== "Union") return "JSON"
   if (hasLayer(ast, "Duration")) return "duration"
   const members = membersOf(json).filter((member) => !isNothing(member))

@@ -71,6 +71,19 @@ it.each([true, false])("fields can be set to null, to exact text, or left out; w
   )
 )
 
+it("an edit leaves a long number in a union with bigints a number", () => {
+  const value = Schema.Struct({ name: Schema.String, id: Schema.Union([Schema.BigInt, Schema.Int]) })
+  const numbers = DMap.make("people", { key: Schema.Int, value })
+  const id = Number.MAX_SAFE_INTEGER
+  return run(
+    Effect.gen(function* () {
+      yield* numbers.set(1, { name: "Ada", id })
+      yield* edit({ text: JSON.stringify({ name: "Bao", id }) })
+      expect(yield* numbers.get(1)).toEqual(Option.some({ name: "Bao", id }))
+    }).pipe(Effect.provide(served()))
+  )
+})
+
 it("a refusal leads to the field of a check or a unique index, if one can tell it", () =>
   run(
     Effect.gen(function* () {

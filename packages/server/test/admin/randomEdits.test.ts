@@ -17,7 +17,11 @@ const drawMap = (random: Prng.Prng, i: number) => {
   const plan = drawStruct(random, 2)
   const { drawValue, schema } = build(plan)
   const map = DMap.make(`map ${i}`, { key: Schema.Int, value: schema })
-  return { map, plan, mine: drawValue(random) as Fields, other: drawValue(random) as Fields }
+  const draw = () => drawValue(random) as Fields
+  // Milliseconds near 1970 are refused as ambiguous, unless they are stored already.
+  let other = draw()
+  while (exactText(other).includes("Utc(-1)")) other = draw()
+  return { map, plan, mine: draw(), other }
 }
 
 /** A form has one way to show a field without a value. */
