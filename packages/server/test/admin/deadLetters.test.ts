@@ -120,6 +120,23 @@ describe.each(Object.entries(kinds))("%s", (collection, { add, command, lease, l
   )
 
   test(
+    "only a reader counts the matching dead letters, and only a writer changes them",
+    Effect.gen(function* () {
+      yield* incident
+      const [root, reader, stranger] = yield* Effect.all([loggedIn("root"), loggedIn("reader"), loggedIn("stranger")])
+      const selection = { collection, search: { value: "hunter" }, reveal: true }
+      const { count, seenAt } = yield* reader["Admin.countLetters"](selection)
+      const removal = { ...selection, seenAt, action: "remove" } as const
+      expect(yield* Effect.flip(stranger["Admin.countLetters"](selection))).toMatchObject({
+        reason: { _tag: "Denied" }
+      })
+      expect(yield* Effect.flip(reader["Admin.changeLetters"](removal))).toMatchObject({ reason: { _tag: "Denied" } })
+      const removed = Effect.forEach([false, true], (reveal) => root["Admin.changeLetters"]({ ...removal, reveal }))
+      expect([count, yield* removed]).toEqual([3, [0, 3]])
+    })
+  )
+
+  test(
     "the command line lists leases and dead letters, and only a writer retries or removes them",
     Effect.gen(function* () {
       const weft = yield* incident
@@ -191,6 +208,7 @@ describe.each(Object.entries(kinds))("%s in backoff", (collection, { command, li
       expect(yield* Effect.flip(reader["Admin.retryDelayed"]({ collection }))).toMatchObject({
         reason: { _tag: "Denied" }
       })
+      expect((yield* reader["Admin.countBackoffs"]({ collection })).count).toBe(2)
       expect([yield* delayed, yield* root["Admin.retryDelayed"]({ collection }), yield* delayed]).toEqual([2, 2, 0])
     })
   )
@@ -320,4 +338,15 @@ it("`retry` continues if its letters don't fit into one commit", () =>
         Effect.promise(async () => (await weft("queue", "retry", "large", "--json", ...args)).printed)
       expect([yield* retried("--limit", "3"), yield* retried()]).toEqual(['{"retried":3}', '{"retried":4}'])
     }).pipe(Effect.provide(Layer.provideMerge(Store.layer(Layer.effect(Backend, Backend)), smallCommits)))
+  ))
+
+it("a bulk action retries more large dead letters than fit into one commit", () =>
+  run(
+    Effect.gen(function* () {
+      const scans = DQueue.make("scans", { value: Schema.String, maxDeliveries: 1 })
+      for (const name of "abcdefg")
+        yield* Effect.andThen(scans.offer(name.repeat(5_000)), Effect.flip(scans.process(() => Effect.fail("503"))))
+      const admin = yield* client
+      expect(yield* admin["Admin.changeLetters"]({ collection: "scans", search: {}, action: "retry" })).toBe(7)
+    }).pipe(Effect.scoped, Effect.provide(served({}, smallCommits)))
   ))

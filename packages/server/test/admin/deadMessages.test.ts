@@ -89,6 +89,16 @@ test("the dashboard lists those of all subscriptions in pages, and only a writer
   expect((yield* Tx.transact((yield* news.subscribe("mail")).take)).value[0]).toBe("b")
 })
 
+test("on the dashboard, only a writer skips a message, and only the one that was shown", function* () {
+  yield* Effect.andThen(incident, news.publishAll(Array.from("de", taskOf)))
+  const [root, ada] = yield* Effect.all([loggedIn("root"), loggedIn("ada")])
+  const [mail] = yield* ada["Admin.subscriptions"]({ collection: "news" })
+  const skip = { collection: "news", subscription: "mail", id: mail!.next! }
+  expect(yield* Effect.flip(ada["Admin.skipMessage"](skip))).toMatchObject(denied)
+  expect(yield* Effect.replicateEffect(Effect.isSuccess(root["Admin.skipMessage"](skip)), 2)).toEqual([true, false])
+  expect((yield* Tx.transact((yield* news.subscribe("mail")).take)).value[0]).toBe("e")
+})
+
 test("the command line reports, lists, retries and removes them", function* () {
   const { weft } = yield* incident
   const rows = (user: string, word: string, ...args: ReadonlyArray<string>) =>
