@@ -84,7 +84,13 @@ const letters: Suite = (start) => {
     const started = await start()
     const { follow, press, see, service, tab, visit } = started
     await service.runPromise(quietly(kind.kill(ordersTo(53))))
-    await visit(`data?name=${kind.name}&section=dead`)
+    // Without the search, this letter is on the second page.
+    await visit(`data?name=${kind.name}&section=dead&value=order%3D52`)
+    await tab.getByRole("row", { name: "declined" }).getByRole("link").click()
+    await tab.getByRole("dialog").getByText('"order": 52').waitFor()
+    await follow("Close")
+    await follow("Show all")
+    await see("53 dead letters")
     await find(started, "Error", "timeout")
     await see("3 matching dead letters")
     await find(started, "Value", "shop=north")
