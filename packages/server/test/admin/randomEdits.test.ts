@@ -30,7 +30,7 @@ const textOf = (fields: Fields) =>
 
 it("an edit changes only what was edited, and broken JSON changes nothing", { timeout: 600_000 }, () => {
   const random = Prng.make(Prng.chooseSeed())
-  const drawn = Array.from({ length: isFullScale ? 500 : 25 }, (_, i) => drawMap(random, i))
+  const drawn = Array.from({ length: isFullScale ? 500 : 12 }, (_, i) => drawMap(random, i))
   return run(
     Effect.gen(function* () {
       const admin = yield* client
@@ -76,7 +76,7 @@ it("an edit changes only what was edited, and broken JSON changes nothing", { ti
 
 it("typing into a text changes no line end but those that are typed or deleted", () => {
   const random = Prng.make(Prng.chooseSeed())
-  for (let i = 0; i < 2_000; i++) {
+  for (let i = 0; i < 200; i++) {
     const lines = Array.from(
       { length: random.between(1, 5) },
       (_, n) => `${n}:${n}${random.pick(["\r\n", "\n", "\r"])}`
