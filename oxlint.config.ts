@@ -205,7 +205,7 @@ const serverArrows: Readonly<Record<string, ReadonlyArray<string>>> = {
   client: ["protocol"],
   auth: ["protocol"],
   collections: ["protocol", "client", "auth"],
-  atoms: ["client", "collections"],
+  atoms: ["protocol", "client", "collections"],
   serve: serving,
   monitoring: ["auth"],
   admin: ["protocol", "auth", "serve", "monitoring"],

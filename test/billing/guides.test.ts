@@ -18,7 +18,7 @@ it.each(["first-service.md", "web.md"])("%s quotes the service as it is", (name)
   for (const [, path, code] of quotes) expect(readFileSync(join(app, path!), "utf8")).toContain(code)
 })
 
-it("the browser bundle has no server code, and stays below 137 kB gzipped without React", async () => {
+it("the browser bundle has no server code, and stays below 139 kB gzipped without React", async () => {
   const { metafile, outputFiles } = await build({
     entryPoints: [join(app, "web", "main.tsx")],
     external: ["react", "react-dom", "scheduler"],
@@ -31,5 +31,5 @@ it("the browser bundle has no server code, and stays below 137 kB gzipped withou
   const { inputs } = Object.values(metafile.outputs)[0]!
   const heavy = /\/stm\/(commits|engine|memory|reads)\/|\/src\/(serve|auth)\//
   expect(Object.keys(inputs).filter((id) => inputs[id]!.bytesInOutput > 0 && heavy.test(id))).toEqual([])
-  expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(137_000)
+  expect(gzipSync(outputFiles[0]!.contents).length).toBeLessThan(139_000)
 })

@@ -19,10 +19,13 @@ import type { AsyncResult } from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
 import type { StoreError } from "@weft/domain/StoreError"
 import { checkOptions, wholeOption } from "@weft/domain/internal/client"
-import { logoutAtom } from "./atoms/logout.ts"
+import { closed } from "@weft/domain/internal/errors"
+import { isPageCached } from "./atoms/browser.ts"
+import { logoutsOf } from "./atoms/logout.ts"
 import { mutationAtom, type MutationOptions } from "./atoms/mutation.ts"
 import { pagesAtom } from "./atoms/pages.ts"
 import { queryAtom } from "./atoms/query.ts"
+import { type Tab, tabAtom } from "./atoms/Tab.ts"
 import { viewOf } from "./atoms/view.ts"
 import * as BrowserClient from "./BrowserClient.ts"
 import { copyOf } from "./client/calls/copyOf.ts"
@@ -163,24 +166,44 @@ export interface Atoms<A extends Declarations> {
   ) => Mutation<SignatureAt<A, N>["payload"], SignatureAt<A, N>["success"], SignatureAt<A, N>["error"]>
   /**
    * Creates an atom that logs out by a POST to `url`, your route that ends the session. Create it once, outside of
-   * components. A write immediately ends the pending mutations and forgets all results, also in the other tabs that
-   * read this atom. A call that was not sent by then is never sent.
+   * components. A write immediately ends the pending mutations and forgets all results, in all tabs. A call that was
+   * not sent by then is never sent.
    *
-   * The request is repeated until its status, after any redirects, is 2xx or 401. The browser warns before leaving
-   * until then. The value is `"sending"`, and `"retrying"` after a failed request. Show no data unless it is `"idle"`:
-   * the session is still valid.
+   * The request is repeated until its status, after any redirects, is 2xx or 401. The value is `"sending"`, and
+   * `"retrying"` after a failed request. Meanwhile no tab connects: queries are loading, and calls fail with `Closed`.
+   * The browser warns before leaving. If the user leaves anyway, another open tab or the next visit continues.
+   *
+   * For that, the page sets a cookie: `weft-logout-logout` for `/logout`. Remove it in a login route of your own, as
+   * `Login.withSessions` does. Otherwise an unfinished logout ends the next login.
    */
   readonly logout: (url: string) => Atom.Writable<"idle" | "sending" | "retrying", void>
   /** The number of pending mutation calls. A page reload would lose those that were not sent. */
   readonly pendingMutations: Atom.Atom<number>
+  /**
+   * The number of pending mutation calls in the browser's other tabs, which a logout would drop. Mutations with
+   * `warnOnLeave: false` don't count.
+   */
+  readonly pendingInOtherTabs: Atom.Atom<number>
+  /**
+   * The number of this tab's calls that have ended with `Closed` or `CommitUnknown`, as at a logout in any tab. Their
+   * mutations forget them with the client. It is 0 again at the next call, or when another user connects. Mutations
+   * with `warnOnLeave: false` don't count.
+   */
+  readonly droppedMutations: Atom.Atom<number>
   /** The state of the connection. Queries keep their results while it is `"reconnecting"`. */
   readonly connection: Atom.Atom<Snapshot["connection"]>
   /**
    * Runs the handles of `Api.remote` on the same connection. Refresh this atom after a login or a logout: the client
-   * then reconnects, forgets all results, and ends the pending mutations.
+   * then reconnects, forgets all results, and ends the pending mutations. The same happens when the user leaves the
+   * page and comes back, and when a tab without a login or pending calls learns of a new user in another tab.
    */
   readonly runtime: Atom.AtomRuntime<Remote, StoreError>
 }
+
+/** It fails instead of waiting, because a call that waited for the next client could run as the next user. */
+const layerClosed: Layer.Layer<Remote, StoreError> = Layer.effectContext(
+  Effect.suspend(() => Effect.fail(closed("The user is logging out, or has left the page. The call was not sent")))
+)
 
 /**
  * Creates the atoms for declarations. The URL and the options are those of `BrowserClient.layer`. It opens nothing yet.
@@ -197,14 +220,23 @@ export const make = <const A extends Declarations>(
   checkOptions("Atoms.make", options, browserOptionNames)
   // A page that is rendered on the server has no `location`, so an address that is only a path can't be resolved there.
   // The application's own atoms may still read these atoms, so the layer then never connects instead of failing.
-  const isOnServer = !("location" in globalThis) && [url].flat().some((each) => revealUrl(each).startsWith("/"))
+  const urls = [url].flat().map(revealUrl)
+  const isOnServer = !("location" in globalThis) && urls.some((each) => each.startsWith("/"))
   const layer = isOnServer
     ? Layer.effectContext<Remote, never, never>(Effect.never)
     : BrowserClient.layer(api, url, options)
+  const logouts = logoutsOf(urls.join(), (registry) => registry.refresh(runtime))
   // After a refresh of this atom, the old connection may still be closing. Without `Layer.fresh`, the new runtime could
   // reuse that connection.
-  const runtime = Atom.runtime(Layer.fresh(layer))
-  const view = viewOf(runtime)
+  const runtime: Atoms<A>["runtime"] = Atom.runtime((get) =>
+    get(logouts.isUnderWay) || get(isPageCached) ? layerClosed : Layer.fresh(layer)
+  )
+  const view = viewOf(runtime, tabAtom(urls.join(), runtime))
+  const countOf = (read: (tab: Tab) => number) =>
+    Atom.withServerValue(
+      Atom.map(view.tab, ({ tab }) => read(tab)),
+      () => 0
+    )
   const handles: Readonly<Record<PropertyKey, any>> = eagerHandlesOf(planOfDeclarations(api))
   type Key = readonly [name: PropertyKey, payload: any, encoded: string]
   // The key of an atom includes the encoded payload. `Atom.family` compares keys by `Equal.equals`, which ignores the
@@ -233,9 +265,11 @@ export const make = <const A extends Declarations>(
       const max = given?.maxExtraPages
       return lists([max === undefined ? max : wholeOption("maxExtraPages", max), ...keyOf(name, payload)])
     },
-    logout: (route: string) => logoutAtom(runtime, route),
+    logout: logouts.atomOf,
     mutation: (name: PropertyKey, given?: MutationOptions<unknown>) => mutationAtom(view, handles[name], given),
     pendingMutations: Atom.withServerValue(view.openCalls, () => 0),
+    pendingInOtherTabs: countOf((tab) => tab.pendingElsewhere),
+    droppedMutations: countOf((tab) => tab.dropped),
     connection: Atom.withServerValue(connection, () => "connecting" as const),
     runtime
   }

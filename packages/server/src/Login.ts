@@ -31,7 +31,7 @@ import { unavailable } from "./auth/sessions/pages.ts"
 import { cannotLogIn, type Links, routesOf } from "./auth/sessions/routes.ts"
 import { SessionCookie } from "./auth/sessions/SessionCookie.ts"
 import { newToken, StoredSessions } from "./auth/sessions/StoredSessions.ts"
-import { isValidEndUser, isValidLoginName, nameOfEndUser } from "./auth/userNames.ts"
+import { isValidEndUser, isValidLoginName, nameOfEndUser } from "./protocol/connection/userNames.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
 export type { Identity, Request } from "./auth/identity.ts"
@@ -229,7 +229,7 @@ export const withSessions = <F extends object, R = never>(
     name,
     permissions,
     authenticate: Effect.fnUntraced(function* ({ cookies }) {
-      const token = cookies[cookie.name]
+      const token = cookie.tokenIn(cookies)
       const session = token === undefined ? undefined : yield* stored.find(token)
       if (session === undefined) return undefined
       const fields = yield* identify(session.user)

@@ -11,7 +11,7 @@
  */
 import * as Effect from "effect/Effect"
 import type { StoreError } from "@weft/domain/StoreError"
-import { isAnonymous } from "./auth/userNames.ts"
+import { isAnonymous } from "./protocol/connection/userNames.ts"
 import { noUser, visibleCaller } from "./auth/visibleCaller.ts"
 
 export { Entry } from "./auth/needs.ts"

@@ -49,10 +49,10 @@ class Calls<A> {
 interface State<A> {
   readonly calls: Calls<A>
   /**
-   * Whether the runtime was connected when this state was made. If not, its calls wait for the connection, and the next
+   * Whether the runtime was being built when this state was made. Its calls then wait for the client, and the next
    * `State` inherits these calls.
    */
-  readonly hasClient: boolean
+  readonly awaitsClient: boolean
   readonly registry: AtomRegistry.AtomRegistry
 }
 
@@ -111,8 +111,8 @@ export const mutationAtom = <P, A, E>(
   const state = Atom.readable((get): State<A> => {
     // After a refresh of the runtime, the next user must not see the results of the previous one.
     const before = Option.getOrUndefined(get.self<State<A>>())
-    const calls = before?.hasClient === false ? before.calls : new Calls<A>()
-    return { calls, hasClient: get(view.client)._tag === "Success", registry: get.registry }
+    const calls = before?.awaitsClient ? before.calls : new Calls<A>()
+    return { calls, awaitsClient: get(view.client)._tag === "Initial", registry: get.registry }
   })
   /**
    * The fiber of the latest call. A write to an atom can't return a value, so the write stores the fiber here.
@@ -133,7 +133,8 @@ export const mutationAtom = <P, A, E>(
           send(client, callEffect, { handle: call, key, owner: status }, payload, () => optimistic?.(payload))
         )
       })
-      const fiber = Effect.runFork(options.warnOnLeave === false ? sent : warnOnLeave(sent))
+      const mayBeLost = options.warnOnLeave === false
+      const fiber = Effect.runFork(mayBeLost ? sent : warnOnLeave(context.get(view.tab).tab.count(sent)))
       context.refreshSelf()
       fiber.addObserver((exit) => {
         end(exit)

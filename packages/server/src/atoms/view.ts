@@ -12,9 +12,10 @@ import * as Effect from "effect/Effect"
 import * as Option from "effect/Option"
 import * as AsyncResult from "effect/reactivity/AsyncResult"
 import * as Atom from "effect/reactivity/Atom"
-import type { StoreError } from "@weft/domain/StoreError"
+import { StoreError } from "@weft/domain/StoreError"
 import { currentRemote, type Remote } from "../client/Remote.ts"
 import type * as Live from "../Live.ts"
+import type { TabAtom } from "./Tab.ts"
 
 type Update = (result: any, payload: unknown) => any
 
@@ -64,7 +65,9 @@ export interface Client {
 }
 
 export interface View {
+  /** It fails with `Closed` during a logout, and while the page is cached. */
   readonly client: Atom.Atom<Result<Client>>
+  readonly tab: TabAtom
   /** `undefined` while there is no client. */
   readonly snapshot: Atom.Atom<Live.Snapshot | undefined>
   readonly openCalls: Atom.Atom<number>
@@ -80,7 +83,7 @@ export interface View {
 const isSame = <A>(a: ReadonlyArray<A>, b: ReadonlyArray<A>): boolean =>
   a.length === b.length && a.every((each, i) => each === b[i])
 
-const clientOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View["client"] =>
+const clientOf = (runtime: Atom.AtomRuntime<Remote, StoreError>, tab: TabAtom): View["client"] =>
   Atom.keepAlive(
     Atom.readable((get): Result<Client> => {
       const built = get(runtime)
@@ -88,18 +91,16 @@ const clientOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View["client"]
       if (built.waiting || built._tag === "Initial") return AsyncResult.initial(true)
       if (built._tag === "Failure") return AsyncResult.failure(built.cause)
       const context = built.value
-      const client = Effect.map(currentRemote, ({ live }): Client => ({
-        context,
-        live,
-        pending: new Set(),
-        counts: { open: 0, failed: 0 }
-      }))
+      const client = Effect.map(currentRemote, (remote): Client => {
+        get.addFinalizer(get.once(tab).tab.watch(remote))
+        return { context, live: remote.live, pending: new Set(), counts: { open: 0, failed: 0 } }
+      })
       return AsyncResult.fromExit(Effect.runSyncExitWith(context)(client))
     })
   )
 
-export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
-  const client = clientOf(runtime)
+export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>, tab: TabAtom): View => {
+  const client = clientOf(runtime, tab)
   const state = Atom.readable((get) => {
     const result = get(client)
     if (result._tag !== "Success") return undefined
@@ -152,8 +153,11 @@ export const viewOf = (runtime: Atom.AtomRuntime<Remote, StoreError>): View => {
       Atom.map(state, (now) => now?.pending.flatMap((call) => (call.owner === owner ? [call.shown] : [])) ?? []),
       isSame
     )
-  return { client, openCalls, pendingOf, snapshot: Atom.map(state, (now) => now?.snapshot), withUpdates }
+  return { client, openCalls, pendingOf, snapshot: Atom.map(state, (now) => now?.snapshot), tab, withUpdates }
 }
+
+const isClosed = (client: Result<Client>): boolean =>
+  Option.exists(AsyncResult.error(client), (error) => StoreError.is(error) && error.reason._tag === "Closed")
 
 /**
  * Makes the atoms for a consumer of live queries, such as one query or a paginated list. `open` creates the consumer,
@@ -173,6 +177,8 @@ export const follow = <S, A>(
     // `view.snapshot` is read only so that this atom runs again when it changes. Its value is not used, because during
     // a refresh of the runtime it may still be the previous user's. The snapshot comes from the client instead.
     get(view.snapshot)
+    // Another client will follow. A failure would end in an error boundary, and stay there.
+    if (isClosed(get(view.client))) return AsyncResult.initial(true)
     return AsyncResult.flatMap(get(opened), ({ live, source }) => read(source, live.snapshot()))
   })
   const isSameResult = (a: Result<A>, b: Result<A>) =>

@@ -11,7 +11,7 @@ import * as StoreError from "@weft/domain/StoreError"
 import type { TokenCheck } from "../protocol/connection/tokenProof.ts"
 import { administrator, administratorNamed, type Caller, userNamed } from "./Caller.ts"
 import * as Tokens from "./Tokens.ts"
-import { isValidUser } from "./userNames.ts"
+import { isValidUser } from "../protocol/connection/userNames.ts"
 
 /**
  * Who may connect. `token` has the administrator's tokens, and `users` those of each user. `admin` is the common name

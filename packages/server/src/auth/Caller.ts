@@ -8,7 +8,7 @@ import type * as Fiber from "effect/Fiber"
 import { invariant } from "@weft/domain/core/invariant"
 import type { Identity, Implementation } from "./identity.ts"
 import { covers, type Need, type Permissions } from "./needs.ts"
-import { nameOfEndUser } from "./userNames.ts"
+import { nameOfEndUser } from "../protocol/connection/userNames.ts"
 
 /** A caller who needs no permission. It has the administrator's token or certificate, or the server has no users. */
 interface Administrator {

@@ -31,7 +31,7 @@ import type { Implementation } from "./identity.ts"
 import { noteServer, otherStoresOf } from "./loginServers.ts"
 import { disconnectLog } from "./needs.ts"
 import { onlyOnOwnStore } from "./ownStore.ts"
-import { nameOfEndUser } from "./userNames.ts"
+import { nameOfEndUser } from "../protocol/connection/userNames.ts"
 
 const log = DMap.make(disconnectLog, { key: Schema.Int, value: Schema.String, partitionBy: "local" })
 

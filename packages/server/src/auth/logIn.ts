@@ -15,7 +15,7 @@ import type { WatchSocket } from "./disconnects.ts"
 import type { Identity, Implementation, Request } from "./identity.ts"
 import type { LoginQueue } from "./LoginQueue.ts"
 import type { Refused } from "./refusals.ts"
-import { isValidEndUser, nameOfEndUser } from "./userNames.ts"
+import { isValidEndUser, nameOfEndUser } from "../protocol/connection/userNames.ts"
 
 const isIdentity = Schema.is(
   Schema.Struct({

@@ -6,7 +6,7 @@
 import * as Schema from "effect/Schema"
 import type { Part } from "@weft/domain/core/keys/Key"
 import { topicTreePrefix } from "@weft/domain/core/locks/CoordinationCells"
-import { isAnonymous } from "./userNames.ts"
+import { isAnonymous } from "../protocol/connection/userNames.ts"
 
 /** Collections whose names begin with this belong to the server. No permission covers them, except for the next. */
 export const reserved = "weft."

@@ -10,7 +10,7 @@ import { isLoopback } from "@weft/raft/internal/net"
 import { type Identities, nameOf, tokensOf } from "./Authenticator.ts"
 import { reachesRawStore } from "./rawStore.ts"
 import * as Tokens from "./Tokens.ts"
-import { isValidUser } from "./userNames.ts"
+import { isValidUser } from "../protocol/connection/userNames.ts"
 
 interface Options extends Identities {
   readonly host?: string | undefined

@@ -24,7 +24,7 @@ import { Access } from "./Access.ts"
 import { mayHold } from "./heldNeeds.ts"
 import { noPermissions, type Permissions } from "./needs.ts"
 import { permissions } from "./Permissions.ts"
-import { isEndUser } from "./userNames.ts"
+import { isEndUser } from "../protocol/connection/userNames.ts"
 
 /** The number of cleanup actions to read in one batch. */
 const pageSize = 256

@@ -8,7 +8,7 @@ import { clientUserOf, heldFor, ownPrefix, userOf } from "@weft/domain/core/sess
 import * as Prng from "@weft/domain/testing/Prng"
 import { type Caller, currentCaller, endUserOf, userNamed } from "../../src/auth/Caller.ts"
 import { duplicateProblem } from "../../src/auth/safety.ts"
-import { isAnonymous, isEndUser } from "../../src/auth/userNames.ts"
+import { isAnonymous, isEndUser } from "../../src/protocol/connection/userNames.ts"
 import * as Login from "../../src/Login.ts"
 import * as Permissions from "../../src/Permissions.ts"
 import * as StoreServer from "../../src/StoreServer.ts"

@@ -2,12 +2,15 @@
 import * as Effect from "effect/Effect"
 import type { HttpServerRequest } from "effect/http/HttpServerRequest"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
+import { logoutCookieOf } from "../../protocol/connection/logoutCookie.ts"
 import * as pages from "./pages.ts"
 
 type Response = HttpServerResponse.HttpServerResponse
 
 /** How long a visitor waits for a store that hangs, in milliseconds. */
 const patienceMillis = 10_000
+
+const logoutNote = logoutCookieOf("/logout")
 
 /** A script gets no redirect. It would see the status of the start page, which may be missing or need a login. */
 export const home = ({ headers }: HttpServerRequest): Response =>
@@ -35,13 +38,27 @@ export class SessionCookie {
     this.layout = layout
   }
 
-  /** Redirects to the start page, and sets the cookie. Without a token, it removes the cookie. */
+  /** The token that may open a connection. There is none if the user has logged out while the browser was offline. */
+  tokenIn(cookies: Readonly<Record<string, string | undefined>>): string | undefined {
+    return cookies[logoutNote] === undefined ? cookies[this.name] : undefined
+  }
+
+  /**
+   * Redirects to the start page, and sets the cookie. Without a token, it removes the cookie. The browser's previous
+   * session has ended, so it also removes the note of a logout.
+   */
   goHome(request: HttpServerRequest, token?: string): Response {
     // Behind a proxy that ends TLS, only the browser's `Origin` shows whether the page has HTTPS.
     const secure = request.headers["origin"]?.startsWith("http:") !== true
     const options = { httpOnly: true, sameSite: "lax", path: "/", secure } as const
     const expiry = token === undefined ? { maxAge: 0 } : {}
-    return HttpServerResponse.setCookieUnsafe(home(request), this.name, token ?? "", { ...options, ...expiry })
+    const response = HttpServerResponse.setCookieUnsafe(home(request), this.name, token ?? "", {
+      ...options,
+      ...expiry
+    })
+    return request.cookies[logoutNote] === undefined
+      ? response
+      : HttpServerResponse.setCookieUnsafe(response, logoutNote, "", { path: "/", maxAge: 0 })
   }
 
   /** Runs `work` unless the request is forged. If it fails or hangs, logs why and shows `onFailure`. */

@@ -10,7 +10,7 @@ import type { Store } from "@weft/domain/Store"
 import type { StoreError } from "@weft/domain/StoreError"
 import * as Tx from "@weft/domain/Tx"
 import type { Identity } from "../identity.ts"
-import { isValidEndUser } from "../userNames.ts"
+import { isValidEndUser } from "../../protocol/connection/userNames.ts"
 
 type InStore<A> = Effect.Effect<A, StoreError, Store>
 

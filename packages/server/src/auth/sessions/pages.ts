@@ -73,7 +73,7 @@ export const unavailable = (title: string, retry?: { readonly action: string; re
 
 const plainLayout: Layout = ({ body, title }) =>
   `<!doctype html><html lang="en"><meta charset="utf-8"><meta name="viewport" content="width=device-width"><title>${title}</title>
-<style>:root{color-scheme:light dark;font:16px system-ui;max-width:36em;margin:2em auto;padding:0 1em;overflow-wrap:anywhere}input,button{font:inherit}</style>
+<style>:root{color-scheme:light dark;font:16px system-ui;max-width:36em;margin:2em auto;padding:0 1em;overflow-wrap:anywhere}input,button{box-sizing:border-box;padding:.3em .8em;font:inherit}input:not([type]){display:block;width:100%;max-width:24em;margin:.3em 0 1em}</style>
 <main>${body}</main></html>`
 
 /** A page's URL and its form may contain a link's token. */

@@ -4,7 +4,7 @@
  * Visitors without a login share the permits of their one user in the same way, by their addresses.
  */
 import type { Identity } from "../../auth/Authenticator.ts"
-import { isAnonymous } from "../../auth/userNames.ts"
+import { isAnonymous } from "../../protocol/connection/userNames.ts"
 
 export class ConnectionPermits<Connection> {
   private readonly max: number
