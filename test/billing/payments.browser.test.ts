@@ -1,88 +1,16 @@
 /** A customer pays in Chromium, while clicks slip, cards are declined, and the network or the store fails. */
-import { join } from "node:path"
-import { Effect, Option } from "effect"
-import type { BrowserContextOptions, Page } from "playwright-core"
-import { afterAll, beforeAll, beforeEach, expect, it, onTestFinished } from "vitest"
+import { Effect } from "effect"
+import { expect, it, onTestFinished } from "vitest"
 import { invoices } from "../../apps/billing/src/data.ts"
-import { Provider } from "../../apps/billing/test/provider.ts"
 import { kill, weftServe } from "../../packages/server/test/support/serveProcess.ts"
-import { Network } from "../connections/Network.ts"
-import { ada, bob, inPortal, invoiceOf, polling, type Service } from "./portal.ts"
+import { confirmButton, networkTo, pay, photograph, rowOf, shows, warnsOnLeave, withPayments } from "./payments.ts"
+import { ada, bob, inPortal, invoiceOf, polling } from "./portal.ts"
 
-const rowOf = (tab: Page, id: number) =>
-  tab.getByRole("row").filter({ has: tab.getByText(`Invoice ${id}`, { exact: true }) })
-const shows = (tab: Page, id: number, text: string) => rowOf(tab, id).getByText(text, { exact: true }).waitFor()
-const confirmButton = (tab: Page) => tab.getByRole("dialog").getByRole("button", { name: /^Pay \$/ })
+const owes = (cents: number) => `Ada, you owe $${(cents / 100).toFixed(2)}`
 
-const pay = async (tab: Page, id: number) => {
-  await rowOf(tab, id).getByRole("button").click()
-  await confirmButton(tab).click()
-}
-
-/** Tries to reload, and stays if the browser asks. Returns whether it has asked. */
-const warnsOnLeave = async (tab: Page) => {
-  const asked = tab.waitForEvent("dialog").then((dialog) => dialog.dismiss().then(() => dialog.type()))
-  const outcome = Promise.race([asked, tab.waitForEvent("framenavigated")])
-  await tab.evaluate("setTimeout(() => location.reload())")
-  return (await outcome) === "beforeunload"
-}
-
-const photograph = async (tab: Page, name: string) => {
-  const folder = process.env["WEFT_SCREENSHOTS"]
-  if (folder) await tab.screenshot({ path: join(folder, `portal-${name}-${tab.viewportSize()!.width}.png`) })
-}
-
-const networkTo = async (port: number) => {
-  const network = await new Network().listen([port])
-  onTestFinished(() => network.close())
-  return network
-}
-
-inPortal("payments in Chromium", ({ leadTo, line, open, run, serve, setCookie, storeUrl }) => {
-  let provider: Provider
-  let service: Service
-  /** Each test has new invoices. Their cents equal their ids, so a charge names its invoice. */
-  let lastId = 100
-  const serveWithCards = (env = {}) => serve({ CARDS_URL: provider.url, CARDS_TOKEN: "secret", ...env })
-
-  beforeAll(async () => {
-    provider = await new Provider().listen()
-    service = await serveWithCards()
-  })
-  afterAll(() => provider.close())
-  beforeEach(async () => {
-    provider.plan.length = provider.accepted.length = 0
-    await run(invoices.clear)
-  })
-
-  const issue = async (count = 1, customerId = ada) => {
-    const ids = Array.from({ length: count }, () => ++lastId)
-    await run(invoices.setMany(ids.map((id) => [id, invoiceOf(customerId, id)])))
-    return lastId
-  }
-  const statusOf = async (id: number) => Option.getOrThrow(await run(invoices.get(id))).status
-  const charged = () => provider.accepted.map((charge) => (charge as { cents: number }).cents)
-  const notOpen = async () =>
-    (await run(invoices.entries())).flatMap(([id, { status }]) => (status === "open" ? [] : id))
-  const owes = (cents: number) => `Ada, you owe $${(cents / 100).toFixed(2)}`
-
-  /** Ada opens the page, through a network of her own. */
-  const visit = async (options?: BrowserContextOptions, port = service.port) => {
-    const [person, network] = [await open(options), await networkTo(port)]
-    await setCookie(person.tab, ada)
-    const show = async (tab: Page) => {
-      await tab.goto(network.through(`http://127.0.0.1:${port}`))
-      await tab.getByText("you owe").waitFor()
-      return tab
-    }
-    await show(person.tab)
-    const goOffline = async () => {
-      const end = network.beginOutage("refuses")
-      await person.see("Reconnecting…")
-      return end
-    }
-    return { ...person, goOffline, network, newTab: async () => show(await person.tab.context().newPage()) }
-  }
+inPortal("payments in Chromium", (portal) => {
+  const { leadTo, line, run, setCookie, storeUrl } = portal
+  const { charged, issue, notOpen, provider, serveWithCards, service, statusOf, visit } = withPayments(portal)
 
   it.each([1280, 390])("double clicks charge one invoice, after a question that names it (%i px)", async (width) => {
     const id = (await issue(10)) - 2
@@ -174,7 +102,7 @@ inPortal("payments in Chromium", ({ leadTo, line, open, run, serve, setCookie, s
 
   it("a payment shows no error if its response is lost, or if another tab was first", async () => {
     const [first, second] = [await issue(), await issue()]
-    leadTo(service)
+    leadTo(service())
     const { newTab, tab } = await visit({}, line().port)
     line().swallowResponses()
     await pay(tab, first)
@@ -255,11 +183,11 @@ inPortal("payments in Chromium", ({ leadTo, line, open, run, serve, setCookie, s
     await pay(tab, id)
     await (next === ada ? tab.context().clearCookies() : setCookie(tab, bob))
     goOnline()
-    await see(`Your session ended while you were paying invoice ${id}.`)
+    await see(next === ada ? "A payment was interrupted" : "Bob, you owe")
     await setCookie(tab, next)
     await pay(tab, later)
     await shows(tab, later, "paid")
-    expect([charged(), await notOpen()]).toEqual([[later], [later]])
+    expect([charged(), await notOpen(), await tab.getByRole("alert").count()]).toEqual([[later], [later], 0])
   })
 
   it("the page says that the network is silent, holds a payment back, and recovers", async () => {
@@ -306,7 +234,7 @@ inPortal("payments in Chromium", ({ leadTo, line, open, run, serve, setCookie, s
     await press("Load more")
     const oldest = await rowOf(tab, newest - 19).elementHandle()
     for (let count = 20; count < 1220; count += 100) {
-      await issue(100)
+      const lastId = await issue(100)
       await tab.locator("table[aria-busy=false] tr:first-child", { hasText: `Invoice ${lastId}` }).waitFor()
       expect(await tab.locator("tr").count()).toBe(count + 100)
     }

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os"
 import { join } from "node:path"
 import { DateTime, Effect, Exit, ManagedRuntime, Scope } from "effect"
 import { HttpServerRequest } from "effect/http"
-import type { Page } from "playwright-core"
+import type { LaunchOptions, Page } from "playwright-core"
 import { afterAll, beforeAll, expect } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Store } from "@weft/domain"
@@ -81,8 +81,8 @@ const buildPage = (home: string): void => {
   execFileSync("sh", ["-c", command.replace("dist/", `${home}/dist/`)], { cwd: app, env, stdio: "pipe" })
 }
 
-export const inPortal = (name: string, register: (portal: Portal) => void): void =>
-  inChromium(name, (open) => {
+export const inPortal = (name: string, register: (portal: Portal) => void, launch?: LaunchOptions): void => {
+  const suite = (open: OpenTab) => {
     let home: string
     let store: ManagedRuntime.ManagedRuntime<Store, unknown>
     let line: Proxy
@@ -130,4 +130,6 @@ export const inPortal = (name: string, register: (portal: Portal) => void): void
         return expiry
       }
     })
-  })
+  }
+  inChromium(name, suite, launch)
+}

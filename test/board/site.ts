@@ -7,31 +7,17 @@ import { onTestFinished } from "vitest"
 import * as FileBackend from "@weft/backends/FileBackend"
 import { Store } from "@weft/domain"
 import { freePort, Running, temporaryDirectory, until } from "../../packages/backends/test/services/kit.ts"
+import { configureNginx, serverOfGuide } from "../pages/nginx.ts"
 
 const html = `<!doctype html><link rel="icon" href="data:,"><main></main><script type="module" src="/main.js"></script>`
 
-/** The `location` block comes from the guide. The rest keeps nginx in one process, and its files in its folder. */
-const nginxConfig = (port: number, servers: ReadonlyArray<number>) => `
-daemon off;
-master_process off;
-pid nginx.pid;
-events {}
-http {
-  access_log off;
-  ${["client_body", "proxy", "fastcgi", "uwsgi", "scgi"].map((name) => `${name}_temp_path temp;`).join(" ")}
-  types { text/html html; text/javascript js; }
-  upstream app { ${servers.map((each) => `server 127.0.0.1:${each};`).join(" ")} }
-  server {
-    listen 127.0.0.1:${port};
-    root web;
-    location /weft {
-      proxy_pass http://app;
-      proxy_http_version 1.1;
-      proxy_set_header Upgrade $http_upgrade;
-      proxy_set_header Connection upgrade;
-      proxy_set_header Host $http_host;
-    }
-  }
+/** nginx serves the page itself, and forwards the WebSockets as the guide says. */
+const serverBlock = (port: number) => `
+types { text/html html; text/javascript js; }
+server {
+  listen 127.0.0.1:${port};
+  root web;
+  location /weft ${/location \/ (\{.*?\})/s.exec(serverOfGuide())![1]}
 }`
 
 export const startSite = async () => {
@@ -64,9 +50,8 @@ export const startSite = async () => {
     outdir: join(home, "web")
   })
   fs.writeFileSync(join(home, "web", "index.html"), html)
-  fs.writeFileSync(join(home, "nginx.conf"), nginxConfig(port, ports))
   await Promise.all(ports.map((each) => serve(each, 1)))
-  await start(port, "/", "nginx", ["-p", home, "-c", "nginx.conf", "-e", "stderr"])
+  await start(port, "/", "nginx", configureNginx(home, ports, serverBlock(port)))
 
   /** Replaces one server after the other. The first shuts down, and the second is killed. */
   const deploy = async (release: number) => {

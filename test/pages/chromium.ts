@@ -1,6 +1,6 @@
 /** Registers tests that share one Chromium, or says why they are skipped. */
 import { execFileSync } from "node:child_process"
-import { type Browser, type BrowserContextOptions, chromium, type Page } from "playwright-core"
+import { type Browser, type BrowserContextOptions, chromium, type LaunchOptions, type Page } from "playwright-core"
 import { afterAll, beforeAll, expect, onTestFinished } from "vitest"
 import { hangMillis } from "@weft/domain/test/timeouts"
 import { describeUnless } from "../../packages/backends/test/services/describeUnless.ts"
@@ -35,12 +35,12 @@ const openTab = async (browser: Browser, options: BrowserContextOptions = {}): P
   }
 }
 
-export const inChromium = (name: string, register: (open: OpenTab) => void): void =>
+export const inChromium = (name: string, register: (open: OpenTab) => void, launch?: LaunchOptions): void =>
   describeUnless(missing({ program: "chromium", packages: ["chromium"] }), name, () => {
     let browser: Browser
     beforeAll(async () => {
       const executablePath = execFileSync("sh", ["-c", "command -v chromium"], { encoding: "utf8" }).trim()
-      browser = await chromium.launch({ executablePath })
+      browser = await chromium.launch({ ...launch, executablePath })
     })
     afterAll(() => browser.close())
     register((options) => openTab(browser, options))

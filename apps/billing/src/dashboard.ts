@@ -5,9 +5,11 @@ import { customers, invoices } from "./data.ts"
 
 /** Whoever has `DASHBOARD_TOKEN` can change all data. Without that variable, there is no page. */
 export const dashboardRoutes = Layer.unwrap(
-  Effect.map(Config.option(Config.Redacted("DASHBOARD_TOKEN")), (token) =>
-    Option.isNone(token)
-      ? Layer.empty
-      : Dashboard.routes({ path: "/weft", token: token.value, collections: [customers, invoices] })
-  )
+  Effect.gen(function* () {
+    const token = yield* Config.option(Config.Redacted("DASHBOARD_TOKEN"))
+    if (Option.isNone(token)) return Layer.empty
+    // The dashboard refuses a host name that it doesn't know.
+    const names = Option.toArray(yield* Config.option(Config.URL("PUBLIC_URL"))).map(({ hostname }) => hostname)
+    return Dashboard.routes({ path: "/weft", token: token.value, names, collections: [customers, invoices] })
+  })
 )

@@ -2,11 +2,12 @@
 import { Config, Effect, Layer } from "effect"
 import * as Login from "@weft/server/Login"
 import { findCustomers } from "./billing.ts"
-import { mails } from "./data.ts"
+import { customers, mails } from "./data.ts"
 
 export const login = Login.withSessions({
   name: "customers",
-  identify: (user) => Effect.succeed({ customerId: Number(user) }),
+  identify: (user) =>
+    Effect.map(customers.has(Number(user)), (exists) => (exists ? { customerId: Number(user) } : undefined)),
   permissions: { default: { functions: ["account", "myInvoices", "pay"] } }
 })
 

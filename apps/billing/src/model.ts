@@ -23,7 +23,7 @@ export const Invoice = Schema.Struct({
 
 export const Mail = Schema.Struct({ to: Schema.String, subject: Schema.String })
 
-export const dollars = (cents: number) => `$${(cents / 100).toFixed(2)}`
+export const dollars = (cents: number) => (cents / 100).toLocaleString("en-US", { style: "currency", currency: "USD" })
 
 export class EmailTaken extends Schema.TaggedError<EmailTaken>()(
   "EmailTaken",

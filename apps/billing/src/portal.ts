@@ -3,27 +3,30 @@ import { Effect, Layer, Option } from "effect"
 import { HttpRouter, HttpServerResponse } from "effect/http"
 import { Api, ServerFunction, ServerQuery } from "@weft/server"
 import * as StoreServer from "@weft/server/StoreServer"
-import { customers, declines, invoices } from "./data.ts"
+import { getCustomer } from "./billing.ts"
+import { declines, invoices } from "./data.ts"
 import { login } from "./login.ts"
 import { startFlow } from "./payments.ts"
 import { NotOpen, portalApi } from "./portalApi.ts"
 
+/** A connection outlasts the removal of its customer, so each call checks. */
+const caller = Effect.flatMap(login.identity, ({ customerId }) => getCustomer(customerId))
+
 const account = ServerQuery.make("account", {
   ...portalApi.account.options,
   run: Effect.fnUntraced(function* () {
-    const { customerId } = yield* login.identity
-    const customer = Option.getOrUndefined(yield* customers.get(customerId))
+    const { id: customerId, name } = yield* caller
     const open = yield* invoices.totals.cents.get([customerId, "open"])
     // The card may still be declined.
     const collecting = yield* invoices.totals.cents.get([customerId, "collecting"])
-    return { name: customer?.name ?? "(removed)", owed: open.sum + collecting.sum }
+    return { name, owed: open.sum + collecting.sum }
   })
 })
 
 const myInvoices = ServerQuery.make("myInvoices", {
   ...portalApi.myInvoices.options,
   run: Effect.fnUntraced(function* (span) {
-    const { customerId } = yield* login.identity
+    const { id: customerId } = yield* caller
     const range = { equals: customerId, reverse: true, limit: 10 }
     const page = yield* invoices.by.customer.page({ ...span, ...range })
     const declined = yield* declines.getMany(page.entries.map(([id]) => id))
@@ -31,7 +34,7 @@ const myInvoices = ServerQuery.make("myInvoices", {
       id,
       cents,
       status,
-      wasDeclined: Option.isSome(declined[i]!)
+      declines: Option.getOrElse(declined[i]!, () => 0)
     }))
     return { ...page, entries }
   })
@@ -40,7 +43,7 @@ const myInvoices = ServerQuery.make("myInvoices", {
 const pay = ServerFunction.make("pay", {
   ...portalApi.pay.options,
   run: Effect.fnUntraced(function* ({ cents, id }) {
-    const { customerId } = yield* login.identity
+    const { id: customerId } = yield* caller
     const invoice = Option.getOrUndefined(yield* invoices.get(id))
     // One error for all cases, so that it tells nothing about the invoices of others.
     if (invoice?.customerId !== customerId || invoice.cents !== cents) return yield* new NotOpen({ id })

@@ -137,13 +137,15 @@ it.effect("an invoice is charged and booked once, although somebody retries its 
   }).pipe(Effect.scoped, Effect.provide(Store.layerMemory))
 )
 
-it.effect("after a customer is removed, its account page and the reminders of others still work", () =>
+it.effect("a removed customer can't use the portal, and the reminders of others still work", () =>
   Effect.gen(function* () {
     yield* signUp(ada)
     yield* signUp(bob)
     for (const id of [1, 2]) yield* issueInvoice(id, 100)
     yield* customers.remove(1)
-    assert.strictEqual((yield* as(1)(portal.account({}))).name, "(removed)")
+    const calls = [portal.account({}), portal.myInvoices({}), portal.pay({ id: 1, cents: 100 })]
+    for (const call of calls)
+      assert.strictEqual((yield* Effect.flip(as(1)<unknown, { _tag: string }, Store>(call)))._tag, "NoSuchCustomer")
     yield* TestClock.adjust("14 days")
     yield* Effect.forkScoped(remind)
     yield* until(mailSubjects, (all) => all.includes("Invoice 2 is overdue"))
@@ -166,9 +168,9 @@ it.effect("a customer sees and pays only its own invoices", () =>
     assert.strictEqual((yield* charges.counts).waiting, 1)
     assert.deepStrictEqual(yield* as(1)(portal.account({})), { name: "Ada", owed: 200 })
     assert.deepStrictEqual((yield* as(2)(portal.myInvoices({}))).entries, [
-      { id: 2, cents: 100, status: "open", wasDeclined: false }
+      { id: 2, cents: 100, status: "open", declines: 0 }
     ])
-    assert.strictEqual((yield* Effect.flip(portal.account({}))).reason._tag, "Unauthenticated")
+    assert.nestedPropertyVal(yield* Effect.flip(portal.account({})), "reason._tag", "Unauthenticated")
   }).pipe(Effect.provide(Store.layerMemory))
 )
 

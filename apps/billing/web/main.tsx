@@ -16,13 +16,18 @@ const notices = {
 
 const LogOut = () => {
   const [pending, logOut] = [useAtomValue(pay.pending), useAtomSet(logout)]
+  const elsewhere = useAtomValue(client.pendingInOtherTabs)
   const [isAsking, setAsking] = useState(false)
   const fates = pending.map(({ isSent, payload: { id } }) =>
     isSent ? `Your payment of invoice ${id} may not have reached us. ` : `Invoice ${id} will not be paid. `
   )
+  if (elsewhere > 0)
+    fates.push(
+      `${elsewhere > 1 ? `${elsewhere} payments in other tabs` : "A payment in another tab"} may not reach us. `
+    )
   return (
     <>
-      <Button onPress={() => (pending.length > 0 ? setAsking(true) : logOut())}>Log out</Button>
+      <Button onPress={() => (fates.length > 0 ? setAsking(true) : logOut())}>Log out</Button>
       {isAsking && (
         <Confirm action="Log out now" onConfirm={logOut} onClose={() => setAsking(false)}>
           {fates}Log out?
@@ -32,39 +37,46 @@ const LogOut = () => {
   )
 }
 
-/** If the session ends, pending payments would wait for the next login, perhaps for days. This drops them. */
+/** Tells of the payments that a logout has dropped. It names no invoice, because the next customer may read it. */
 const DroppedPayments = () => {
   const [pending, reconnect] = [useAtomValue(pay.pending), useAtomRefresh(client.runtime)]
   const isDenied = useAtomValue(client.connection) === "denied"
-  const [ids, setIds] = useState("")
+  // If the session ends by itself, pending payments would wait for the next login, perhaps for days. This drops them.
   useEffect(() => {
-    if (!isDenied || pending.length === 0) return
-    setIds(pending.map(({ payload }) => payload.id).join(", "))
-    reconnect()
+    if (isDenied && pending.length > 0) reconnect()
   }, [isDenied, pending, reconnect])
   return (
-    ids && <p role="alert">Your session ended while you were paying invoice {ids}. Check whether it is still open.</p>
+    useAtomValue(client.droppedMutations) > 0 && (
+      <p role="alert">A payment was interrupted. Check whether its invoice is still open.</p>
+    )
   )
 }
+
+const LogIn = () => (
+  <form method="post" action="/login">
+    <h1>Log in</h1>
+    <p>To see and pay your invoices, ask for a link by email.</p>
+    <label htmlFor="email">Email</label>
+    <input id="email" name="email" inputMode="email" autoComplete="email" autoCapitalize="none" required />
+    <button>Send me a link</button>
+  </form>
+)
 
 const App = () => {
   const [connection, loggingOut] = [useAtomValue(client.connection), useAtomValue(logout)]
   if (loggingOut === "sending") return <output>Logging out…</output>
   if (loggingOut === "retrying")
     return <p role="alert">You are not logged out yet, because we can't reach our service. Keep this page open.</p>
-  return connection === "denied" ? (
-    <form method="post" action="/login">
-      <input name="email" inputMode="email" autoComplete="email" aria-label="Email" placeholder="Email" required />
-      <button>Send me a link</button>
-    </form>
-  ) : (
+  if (connection === "denied") return <LogIn />
+  return (
     <>
       <header>
         <LogOut />
         <output>{notices[connection]}</output>
       </header>
       <Account />
-      <Invoices />
+      {/* Each new client begins with "connecting", and may have another customer. No question must outlast that. */}
+      {connection !== "connecting" && <Invoices />}
     </>
   )
 }
