@@ -227,9 +227,9 @@ export const make = <const A extends Declarations>(
     : BrowserClient.layer(api, url, options)
   const logouts = logoutsOf(urls.join(), (registry) => registry.refresh(runtime))
   // After a refresh of this atom, the old connection may still be closing. Without `Layer.fresh`, the new runtime could
-  // reuse that connection.
+  // reuse that connection. A server may never dispose the registry of a request, so it must not listen for logouts.
   const runtime: Atoms<A>["runtime"] = Atom.runtime((get) =>
-    get(logouts.isUnderWay) || get(isPageCached) ? layerClosed : Layer.fresh(layer)
+    !isOnServer && (get(logouts.isUnderWay) || get(isPageCached)) ? layerClosed : Layer.fresh(layer)
   )
   const view = viewOf(runtime, tabAtom(urls.join(), runtime))
   const countOf = (read: (tab: Tab) => number) =>
