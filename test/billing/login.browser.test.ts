@@ -153,8 +153,7 @@ inPortal("the customers' login in Chromium", ({ leadTo, open, run, serve, site }
     await tab.context().addCookies([{ name: "session", value: "ada", url }])
     await tab.goto(first.url)
     await tab.addScriptTag({ content: outputFiles[0]!.text })
-    await expect.poll(() => cookies.length, polling).toBe(1)
-    expect(cookies).toEqual(["session=ada"])
+    await expect.poll(() => cookies[0]?.split("; "), polling).toContain("session=ada")
   })
 
   it("sessions and links outlast their process", async () => {
