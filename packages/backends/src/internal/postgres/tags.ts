@@ -2,14 +2,13 @@
  * Makes the names under which the PostgreSQL store sends notifications. Any user of the database may `LISTEN`, and a
  * namespace may be the name of a tenant. So notifications have only a short hash of such names. Pure.
  */
-import { createHash } from "node:crypto"
+import { hash } from "node:crypto"
 import type { Channel } from "@weft/domain/core/keys/Channels"
 
 const digits = 12
 
 /** The name of a store in a payload. */
-export const tagOf = (namespace: string): string =>
-  createHash("sha256").update(namespace).digest("hex").slice(0, digits)
+export const tagOf = (namespace: string): string => hash("sha256", namespace).slice(0, digits)
 
 /** The same in SQL. */
 export const tagSql = (namespace: string): string =>

@@ -48,7 +48,8 @@ export const observedClock = (clock: Clock.Clock, onRead: (fiber: Fiber<unknown,
       return read
     })
   // The methods may use private fields, so they are called on the original.
-  const members: Clock.Clock = {
+  const observed: Clock.Clock & { readonly __proto__: Clock.Clock } = {
+    __proto__: clock,
     currentTimeMillis: observe(clock.currentTimeMillis),
     currentTimeNanos: observe(clock.currentTimeNanos),
     monotonicTimeNanos: observe(clock.monotonicTimeNanos),
@@ -57,7 +58,7 @@ export const observedClock = (clock: Clock.Clock, onRead: (fiber: Fiber<unknown,
     monotonicTimeNanosUnsafe: () => clock.monotonicTimeNanosUnsafe(),
     sleep: (duration) => clock.sleep(duration)
   }
-  return Object.create(clock, { ...Object.getOwnPropertyDescriptors(members), [isObserved]: { value: true } })
+  return Object.defineProperty(observed, isObserved, { value: true })
 }
 
 /** The `Clock` and the `Random` of a workflow's function replay. Under this key, each has the service that it wraps. */

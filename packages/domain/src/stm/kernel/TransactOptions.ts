@@ -26,6 +26,8 @@ export interface TransactOptions {
   readonly spanName?: string | undefined
   /** The body only repeats one operation, until that operation has a result. */
   readonly isOneOperation?: true | undefined
+  /** The body runs no code of a user, and never waits for a change. So it saves the cost of the guards. */
+  readonly isUnguarded?: true | undefined
   /** The transaction has priority over all keys, from its first attempt on. */
   readonly isExclusive?: true | undefined
   /**

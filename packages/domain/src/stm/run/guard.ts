@@ -21,7 +21,8 @@ import { withObservedClock } from "../context/lifetime.ts"
 
 export const guard: Guard = {
   enter: (attempt) => {
-    const { context, fiber } = attempt.transaction
+    const { context, fiber, options } = attempt.transaction
+    if (options.isUnguarded) return fiber.setContext(Context.addUnsafe(context, Transaction.key, attempt))
     const engine = engineIn(attempt)
     // A context with a new supervisor makes Effect recompute the fiber's `cache`. So the engine caches the body's
     // context for the last caller. A `WeakMap` of all callers would cost more than it saves.

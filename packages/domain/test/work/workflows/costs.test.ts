@@ -114,7 +114,7 @@ it("each part of an execution has a fixed cost", async () => {
     with three steps               4        4      0     18    909      16
     a further step                 1        1      0      2    120       2
     a signal                       4        2      3      6    348       8
-    a child                       10        4      7     25   1689      21
+    a child                        5        3      2     21   1614      11
     "
   `)
 })

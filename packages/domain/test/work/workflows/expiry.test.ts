@@ -117,7 +117,9 @@ it.live("a restarted child does not expire, keeps signals sent after its end, an
       send("late")
     ])
     yield* inbox.set([...ref, "interrupt", ""], entry)
-    yield* Tx.transact(executions.startChild(ref, payload, parent, { state: "stopped", child: ref }))
+    yield* Tx.transact(
+      executions.startChild(ref, payload, { ref: parent, isAwaited: true }, { state: "stopped", child: ref })
+    )
     yield* expireSome(executions, keepMillis)
     assert.isTrue(yield* journal.has(startKey))
     assert.deepStrictEqual(yield* inbox.keys(), [[...ref, "signal", "late"]])

@@ -10,12 +10,12 @@
  */
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
-import type * as Exit from "effect/Exit"
 import type { StoreError } from "../../../backend/StoreError.ts"
 import type { Key } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
+import type { Attempt } from "../../../stm/kernel/Attempt.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { addEncoded } from "../operations/addJobs.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
@@ -23,22 +23,9 @@ import type { JobMetadata } from "../stored/JobValue.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import { startMillis } from "../stored/newJob.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
 import type { JobTaker } from "./JobTaker.ts"
+import { Leases, type Reservation } from "./Leases.ts"
 import type { Rivals } from "./Rivals.ts"
-
-/** A slot that an idle worker keeps free for one transaction. Exactly one of its methods must be called. */
-export interface Reservation<A> {
-  readonly session: Sessions.Session
-  /** The worker's cell among the idle workers. */
-  readonly idleKey: Key
-  /** Whether other slots are in use. */
-  readonly isBusy: boolean
-  /** Starts the handler. Calls `onEnd` when that has ended or lost its lease, or if the worker has given the job back. */
-  readonly start: (job: ActiveJob<A>, onEnd: () => void) => void
-  /** Frees the slot. Requeues `job` if the transaction has leased it in spite of its `exit`. */
-  readonly cancel: (exit: Exit.Exit<unknown, unknown>, job: ActiveJob<A> | undefined) => void
-}
 
 interface Worker<A> {
   readonly rivals: Rivals
@@ -51,11 +38,11 @@ export interface Handover<A> {
   readonly onEnd: () => void
 }
 
-/** Like `add`, but leases the job if it may start now. Returns whether it does. Call it at most once in an attempt. */
+/** Like `add`, but leases the job if it may start now. Returns whether it does. */
 export type AddEagerly<A> = (
   value: A,
-  options: Pick<AddOptions, "group" | "id" | "priority">,
-  handover: Effect.Effect<Handover<A>, StoreError, any>
+  options: Pick<AddOptions, "group" | "id"> & { readonly priority: number },
+  handover: Handover<A>
 ) => Effect.Effect<boolean, StoreError, any>
 
 export class EagerStarts<A> {
@@ -84,33 +71,43 @@ export class EagerStarts<A> {
     return this.queue.cells.jobs + encodePart(id)
   }
 
-  /**
-   * Runs `transact`, which must be an outermost transaction. If this process has a worker, it gets a function that adds
-   * a job. A handler starts after the commit, even if the caller is interrupted by then.
-   */
-  during<B, E, R>(transact: (add: AddEagerly<A> | undefined) => Effect.Effect<B, E, R>): Effect.Effect<B, E, any> {
-    return Effect.uninterruptibleMask((restore) =>
-      Effect.flatMap(this.queue.base.store, ({ engine }: StoreShape) => {
-        const [worker] = this.workers.get(engine) ?? []
-        if (worker === undefined) return restore(transact(undefined))
-        const slot = worker.reserve()
-        if (slot === undefined) return restore(transact((value, options) => this.add(worker, value, options)))
-        let leased: ActiveJob<A> | undefined
-        let end = (exit: Exit.Exit<B, E>) => slot.cancel(exit, leased)
-        const add: AddEagerly<A> = (value, options, handover) =>
-          Effect.flatMap(handover, ({ onEnd, value: given }) =>
-            this.add(worker, value, options, (tx, id, waiting) => {
-              if (!this.mayLease(tx, worker, slot)) return waiting
-              const job = (leased = this.lease(tx, slot.session, id, waiting, given))
-              // The caller continues first, as it does after any other add.
-              const start = () => queueMicrotask(() => slot.start(job, onEnd))
-              tx.onCommit({ effect: Effect.sync(() => (end = start)) })
-              return job.metadata
-            })
-          )
-        return Effect.onExit(restore(transact(add)), (exit) => Effect.sync(() => end(exit)))
+  /** Returns the function that adds a job in an attempt, if that has `Leases` and this process has a worker. */
+  adderIn({ engine, transaction }: Attempt): AddEagerly<A> | undefined {
+    const [leases, [worker] = []] = [transaction.find(Leases.is), this.workers.get(engine)]
+    if (leases === undefined || worker === undefined) return undefined
+    const { queue } = this
+    return (value, options, handover) =>
+      queue.base.operation("add", (tx) => {
+        let isLeased = false
+        addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options, value, (id, waiting) => {
+          // Only its group decides when such a job starts.
+          const isFree = waiting.group === undefined
+          const mayStart = isFree && leases.overtakesNone(options.priority)
+          const active = mayStart ? this.lease(tx, leases, worker, id, waiting, handover) : undefined
+          leases.noteJob(tx, options.priority, (isLeased = active !== undefined))
+          if (isFree && !isLeased) tx.onCommit({ effect: Effect.sync(() => worker.rivals.noteAdded(id)) })
+          return active ?? waiting
+        })
+        return isLeased
       })
-    )
+  }
+
+  /** Returns the metadata of the active job, if it may start now. */
+  private lease(
+    tx: TxView,
+    leases: Leases,
+    worker: Worker<A>,
+    id: string,
+    waiting: JobMetadata,
+    { onEnd, value }: Handover<A>
+  ): JobMetadata | undefined {
+    const lease = leases.reserve(this.locatorOf(id), () => worker.reserve())
+    if (lease === undefined || !this.mayLease(tx, worker, lease.slot)) return undefined
+    const { session } = lease.slot
+    const metadata: JobMetadata = { ...waiting, state: "active", session: session.id, started: startMillis(tx) }
+    lease.job = this.taker.activeJob(tx, { id, metadata, value: undefined }, value, session, undefined)
+    tx.onCommit({ effect: Effect.sync(() => (lease.onEnd = onEnd)) })
+    return metadata
   }
 
   private mayLease(tx: TxView, { rivals }: Worker<A>, { idleKey, isBusy, session }: Reservation<A>): boolean {
@@ -118,33 +115,6 @@ export class EagerStarts<A> {
     tx.prefetch([idleKey, session.existsKey, limits.controls, queue.cells.scheduler], [])
     if (tx.get(idleKey) === undefined || !Sessions.exists(tx, session) || limits.isLimited(tx)) return false
     return rivals.areAbsent(tx) || !isBusy
-  }
-
-  private lease(tx: TxView, session: Sessions.Session, id: string, waiting: JobMetadata, value: A): ActiveJob<A> {
-    const metadata: JobMetadata = { ...waiting, state: "active", session: session.id, started: startMillis(tx) }
-    return this.taker.activeJob(tx, { id, metadata, value: undefined }, value, session, undefined)
-  }
-
-  /** Adds a job, which `lease` may make active. Returns whether it has. */
-  private add(
-    { rivals }: Worker<A>,
-    value: A,
-    options: AddOptions,
-    lease?: (tx: TxView, id: string, waiting: JobMetadata) => JobMetadata
-  ): Effect.Effect<boolean, StoreError, any> {
-    const { queue } = this
-    return queue.base.operation("add", (tx) => {
-      let isLeased = false
-      addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options, value, (id, waiting) => {
-        // Only its group decides when such a job starts.
-        if (waiting.group !== undefined) return waiting
-        const metadata = lease?.(tx, id, waiting) ?? waiting
-        isLeased = metadata !== waiting
-        if (!isLeased) tx.onCommit({ effect: Effect.sync(() => rivals.noteAdded(id)) })
-        return metadata
-      })
-      return isLeased
-    })
   }
 }
 

@@ -18,6 +18,7 @@ import { WorkflowSkipped } from "../results.ts"
 import { interruptedChild } from "../run/defects.ts"
 import type { Work } from "../run/Wait.ts"
 import { asEngine, CurrentStep, beforeCommand, type WorkflowRun } from "../run/WorkflowRun.ts"
+import { startEagerly } from "../start.ts"
 import { childSignal, labelOf, prefixes, type Ref } from "../stored/entries.ts"
 import { now, type OtherPayload, together } from "../stored/Executions.ts"
 import type { Item } from "../stored/items.ts"
@@ -39,9 +40,17 @@ const startOwned = Effect.fnUntraced(function* (
   outlives: boolean | undefined
 ) {
   const [name, at] = [childSignal(child), yield* now]
-  const started = shared.executions.startChild(child, payload, ref, journal.get("owned", name)?.value, !outlives)
+  const started = startEagerly(shared.executions, child, { payload, isChild: true }, (addJob) =>
+    shared.executions.startChild(
+      child,
+      payload,
+      { ref, isAwaited: !outlives },
+      journal.get("owned", name)?.value,
+      addJob
+    )
+  )
   const isGuessed = !journal.has("owned", name) && (yield* shared.executions.assumeNo(ref, "owned", name))
-  const [value] = yield* Effect.all([started, storage.prefetch("owned", name)], isGuessed ? {} : together)
+  const [{ result: value }] = yield* Effect.all([started, storage.prefetch("owned", name)], isGuessed ? {} : together)
   yield* storage.record("owned", name, {
     at,
     value: { state: "running", child, ...(outlives !== undefined && { outlives }) }
@@ -53,10 +62,10 @@ const startDetached = Effect.fnUntraced(function* (run: WorkflowRun, child: Ref,
   const { journal, owned, ref, shared, storage } = run
   // This execution has stopped the child earlier. Only an owner can start a stopped child again, so it first restarts
   // the child as its owner, and gives up the ownership below.
+  const starter = { ref, isAwaited: false }
   if (owned.stateOf(childSignal(child)) === "stopped")
-    yield* shared.executions.startChild(child, payload, ref, journal.get("owned", childSignal(child))?.value, false)
-  if (!(yield* shared.executions.start(child, payload, { ref, isAwaited: false })))
-    yield* shared.executions.disown(child)
+    yield* shared.executions.startChild(child, payload, starter, journal.get("owned", childSignal(child))?.value)
+  if (!(yield* shared.executions.start(child, payload, starter))) yield* shared.executions.disown(child)
   yield* storage.record("detached", childSignal(child), { at: yield* now, value: child })
 })
 

@@ -22,10 +22,12 @@ import { StoreError } from "../../../backend/StoreError.ts"
 import type { LeaseLost } from "../../jobs/DJobs.ts"
 import * as Operation from "../../../stm/operations/Operation.ts"
 import { releaseInBackground } from "../../../stm/run/eventually.ts"
+import { transact } from "../../../stm/run/runTransaction.ts"
 import { StepLimit } from "../../../stm/store/StepLimit.ts"
 import { Store } from "../../../stm/store/Store.ts"
 import { retryEachTransaction } from "../../../stm/context/outageRetries.ts"
 import * as Tx from "../../../stm/Tx.ts"
+import { transactEagerly } from "../start.ts"
 import type { Entry, Kind, Stored } from "../stored/entries.ts"
 import { now, type Sleep, together, WorkflowFailed } from "../stored/Executions.ts"
 import type { Change } from "../stored/Journal.ts"
@@ -54,6 +56,11 @@ const maxChanges = 200
 /** Like `Tx.onCommit`, which copies its caller's context three times. */
 const afterCommit = (f: () => void): Command =>
   Operation.make(Store, "workflow.afterCommit", (tx) => tx.onCommit({ effect: Effect.sync(f) }))
+
+/** Like `Tx.transact`, for a body that only stores what is encoded already. */
+export const transactUnguarded = <A, E>(
+  body: Effect.Effect<A, E, Store | Tx.Transaction>
+): Effect.Effect<A, E | StoreError, Store> => transact(body, Store, { isUnguarded: true })
 
 export class RunStorage {
   private readonly run: Run
@@ -232,7 +239,8 @@ export class RunStorage {
    */
   private commit(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {
     if (this.inbox === "read") this.inbox = "unknown"
-    return retryEachTransaction(Store, Tx.transact(Effect.gen(() => this.commitBody(changes, commands))))
+    const body = Effect.gen(() => this.commitBody(changes, commands))
+    return retryEachTransaction(Store, commands.length === 0 ? transactUnguarded(body) : transactEagerly(body))
   }
 
   private *commitBody(changes: ReadonlyArray<Change>, commands: ReadonlyArray<Command>) {

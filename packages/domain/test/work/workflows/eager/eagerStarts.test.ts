@@ -12,7 +12,7 @@ import * as WeftWorkflow from "../../../../src/work/workflows/WeftWorkflow.ts"
 import { Sim } from "../../../../testing/Sim.ts"
 import { openProcess } from "../../../support/FarStore.ts"
 import { withoutReports } from "../../../support/withoutReports.ts"
-import { executions, sleep, step } from "../../../support/workflows/support.ts"
+import { executions, sleep, step, transactional } from "../../../support/workflows/support.ts"
 import { inOrder, wait3s, type WorkflowCode } from "../laws.ts"
 import { makeGauge, range } from "../scheduling/shop.ts"
 import { Eager, type Node, type NodeOptions, noReply, openNode, type Payload } from "./nodes.ts"
@@ -290,6 +290,52 @@ describe("a start waits for", () => {
     yield* elsewhere(Eager.execute({ key: "urgent", scheduling: { priority: -1 } }, { discard: true }))
     yield* node.execute("a")
     assert.deepStrictEqual(log, ["urgent", "a"])
+  })
+})
+
+describe("a child", () => {
+  const child = (key: string, priority = 0) => Eager.execute({ key, scheduling: { priority } })
+  const both = (...children: ReadonlyArray<WorkflowCode>) => Effect.all(children, { concurrency: 2, discard: true })
+
+  law("starts eagerly, and is stopped with its parent", function* ({ elsewhere, log, logged, openWarm }) {
+    const node = yield* openWarm(({ key }) =>
+      key === "parent" ? both(child("a"), child("b")) : inOrder(logged(key, 1_500), logged("too late"))
+    )
+    yield* passTrial(node)
+    node.eagerStarts = 0
+    const id = yield* node.start("parent")
+    yield* order(soon, elsewhere(Eager.interrupt(id)), wait3s)
+    assert.deepStrictEqual([node.eagerStarts, log], [2, ["a", "b"]])
+  })
+
+  law("that is eager knows that it is a child, and so keeps its failed step for a resume", function* ({ openWarm }) {
+    const node = yield* openWarm(({ key }) => (key === "parent" ? child("a") : step("work", Effect.fail("no"))))
+    yield* passTrial(node)
+    node.eagerStarts = 0
+    yield* Effect.flip(node.execute("parent"))
+    const ref = ["Eager", yield* Eager.executionId({ key: "a" })] as const
+    assert.isDefined(yield* node.run(executions.entry(ref, "repair")))
+    assert.strictEqual(node.eagerStarts, 2)
+  })
+
+  for (const [first, second] of [
+    [child("late", 1), child("urgent")],
+    [child("urgent"), child("late", 1)]
+  ] as const)
+    law("leaves the last slot to a more urgent sibling", function* ({ log, logged, openWarm }) {
+      const body = ({ key }: Payload) => (key === "parent" ? both(first, second) : logged(key, 200))
+      const node = yield* openWarm(body, { concurrency: 2 })
+      yield* order(passTrial(node), node.execute("parent"))
+      assert.deepStrictEqual(log, ["urgent", "late"])
+    })
+
+  law("is not eager in the transaction of a step", function* ({ log, logged, openWarm }) {
+    const start = transactional("start", Eager.execute({ key: "a" }, { discard: true }))
+    const node = yield* openWarm(({ key }) => (key === "parent" ? start : logged(key)))
+    yield* passTrial(node)
+    node.eagerStarts = 0
+    yield* order(node.execute("parent"), wait3s)
+    assert.deepStrictEqual([node.eagerStarts, log], [1, ["a"]])
   })
 })
 

@@ -50,7 +50,7 @@ export const openNode = Effect.fnUntraced(function* (
   { route, services = Layer.empty, ...options }: NodeOptions = {}
 ) {
   const state = {
-    /** How many eager starts the store has accepted. */
+    /** How many commits with eager starts the store has accepted. */
     eagerStarts: 0,
     /** Wraps each commit in the store. */
     around: (commit: Call, _isEagerStart: boolean): Call => commit,

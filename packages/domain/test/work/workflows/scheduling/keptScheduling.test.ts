@@ -56,7 +56,7 @@ law("a child that starts again keeps its scheduling, unless it gets another payl
       scheduling: Effect.succeed({ priority })
     }
     const earlier = (yield* executions.entry(ref, "start")) && ({ state: "stopped", child: ref } as const)
-    yield* executions.startChild(ref, payload, ["Law", "parent"], earlier)
+    yield* executions.startChild(ref, payload, { ref: ["Law", "parent"], isAwaited: true }, earlier)
     const { job } = yield* executions.find(ref)
     yield* executions.endAsInterrupted(ref, (yield* executions.entry(ref, "start"))!)
     return job!.priority
