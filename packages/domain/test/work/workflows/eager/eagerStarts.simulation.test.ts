@@ -1,5 +1,5 @@
 /**
- * Processes start executions that they may also run, while they are killed, are paused for longer than a lease, and
+ * Processes start executions and children that they may also run, while they are killed, are paused for longer than a lease, and
  * lose requests and replies. The faults aim at the commits of eager starts, and at those that follow. Each step returns
  * a new number, so an outcome that is lost, or stored by a paused process, shows in the steps after it.
  *
@@ -17,17 +17,20 @@ import { Situations } from "../../../support/Situations.ts"
 import { withoutReports } from "../../../support/withoutReports.ts"
 import { executions, step } from "../../../support/workflows/support.ts"
 import { range } from "../scheduling/shop.ts"
-import { type Node, noReply, openNode, type Payload } from "./nodes.ts"
+import { EagerChild, type Node, noReply, openNode, type Payload } from "./nodes.ts"
 
 const faults = ["a kill", "a pause", "a lost reply", "a lost request"] as const
+/** The faults come in turn, so that a few eager starts meet them all. */
+const faultOrder = ["a lost reply", "a lost request", ...faults] as const
 const situations = new Situations([
   ...faults.map((fault) => `${fault} at an eager start` as const),
+  ...faults.map((fault) => `${fault} at an eager child` as const),
   ...faults.map((fault) => `${fault} at another commit` as const),
   "a repeated last step"
 ])
 
 const leaseMillis = 2_000
-const queue = executions.queue("Eager")
+const queues = [executions.queue("Eager"), executions.queue("EagerChild")]
 
 const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
   const server = MemoryBackend.make()
@@ -45,12 +48,15 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
         return Effect.as(Effect.sleep(random.pick([0, 0, 30])), ++numbers)
       })
       got.push(yield* step(`${i}`, work))
+      const child = `child of ${key}`
+      if (i === 0 && Number(key) % 2 === 0) seen.push([child, yield* EagerChild.execute({ key: child })])
     }
     return got
   })
 
   const context = yield* Effect.context<never>()
   const nodes: Array<Node> = []
+  const faultCounts = { "an eager start": 0, "an eager child": 0, "another commit": 0 }
   const startNode = (index: number): void => {
     let [isDead, pausedUntil] = [false, 0]
     const ifRunning = Effect.suspend(() =>
@@ -61,10 +67,11 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
       sleep: (duration) => Effect.andThen(sim.clock.sleep(duration), ifRunning)
     }
     const way = Effect.suspend(() => Effect.sleep(random.between(1, 4)))
-    const around: Node["around"] = (commit, isEagerStart) => {
-      if (isCalm || !random.chance(isEagerStart ? 0.3 : 0.07)) return commit
-      const fault = random.pick([...faults, "a lost reply", "a lost request"] as const)
-      situations.note(`${fault} at ${isEagerStart ? "an eager start" : "another commit"}`)
+    const around: Node["around"] = (commit, isEagerStart, startsChild) => {
+      if (isCalm || !random.chance(isEagerStart ? 0.4 : 0.05)) return commit
+      const place = !isEagerStart ? "another commit" : startsChild ? "an eager child" : "an eager start"
+      const fault = faultOrder[faultCounts[place]++ % faultOrder.length]!
+      situations.note(`${fault} at ${place}`)
       if (fault === "a pause") pausedUntil = sim.elapsedMillis + random.pick([300, 2 * leaseMillis])
       if (fault === "a kill" && !isDead) {
         isDead = true
@@ -74,9 +81,12 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
       if (fault !== "a lost reply") return random.chance(0.5) ? commit : Effect.andThen(ifRunning, commit)
       return Effect.andThen(commit, Effect.fail(noReply))
     }
-    const opened = Effect.map(openNode(server, body, { route: { there: way, back: way } }), (node) => {
-      nodes[index] = Object.assign(node, { around })
-    })
+    const opened = Effect.map(
+      openNode(server, body, { route: { there: way, back: way }, runsChildren: true }),
+      (node) => {
+        nodes[index] = Object.assign(node, { around })
+      }
+    )
     kills.push(() => (isDead = true))
     const life = Effect.scoped(Effect.andThen(opened, Effect.never))
     Effect.runForkWith(context)(Effect.provideService(life, Clock.Clock, clock))
@@ -108,7 +118,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
     results.set(Object(value).key, Object(result.value).value)
   }
   for (const [key, got] of seen) assert.deepStrictEqual(got, results.get(key)?.slice(0, Object(got).length), key)
-  assert.deepStrictEqual(yield* judge.run(queue.list({ state: "active" })), [])
+  for (const queue of queues) assert.deepStrictEqual(yield* judge.run(queue.list({ state: "active" })), [])
 }, Effect.scoped)
 
 const count = Number(process.env["WEFT_HISTORIES"] ?? (isFullScale ? 1_000 : 3))

@@ -28,6 +28,14 @@ export const Eager = WeftWorkflow.withScheduling(
   ({ scheduling }) => scheduling ?? {}
 )
 
+/** It has a worker of its own, which is not busy with the parent. */
+export const EagerChild = Workflow.make("EagerChild", {
+  payload: Payload,
+  success: Schema.Any,
+  error: Schema.Any,
+  idempotencyKey: ({ key }) => key
+})
+
 export const noReply = storeError(new StoreError.CommitUnknown({ message: "No reply", client: "", sequence: 0 }))
 
 const sets = ({ writes }: CommitRequest, part: string): boolean =>
@@ -41,19 +49,21 @@ export interface NodeOptions extends WeftWorkflow.Options {
   readonly route?: Route
   /** Provides the worker with services that the callers lack. */
   readonly services?: Layer.Layer<never>
+  /** Whether `body` is also the code of `EagerChild`. */
+  readonly runsChildren?: boolean
 }
 
 /** Starts a process with a worker. Executions whose keys begin with "warm" do nothing, and the others run `body`. */
 export const openNode = Effect.fnUntraced(function* (
   server: Backend["Service"],
   body: (payload: Payload) => WorkflowCode,
-  { route, services = Layer.empty, ...options }: NodeOptions = {}
+  { route, runsChildren, services = Layer.empty, ...options }: NodeOptions = {}
 ) {
   const state = {
     /** How many commits with eager starts the store has accepted. */
     eagerStarts: 0,
     /** Wraps each commit in the store. */
-    around: (commit: Call, _isEagerStart: boolean): Call => commit,
+    around: (commit: Call, _isEagerStart: boolean, _startsChild?: boolean): Call => commit,
     /** Delays the changes of which the store notifies this process. */
     beforeChange: Effect.void
   }
@@ -62,7 +72,11 @@ export const openNode = Effect.fnUntraced(function* (
       state.eagerStarts += requests.filter((it, i) => replies[i]!._tag === "Committed" && isEagerStart(it)).length
       return replies
     })
-    return state.around(counted, requests.some(isEagerStart))
+    return state.around(
+      counted,
+      requests.some(isEagerStart),
+      requests.some((it) => sets(it, '"parents"'))
+    )
   }
   const changes: typeof server.changes = (request) => Stream.tap(server.changes(request), () => state.beforeChange)
   const { run: inStore } = yield* openProcess(remote({ ...server, commit, changes }, route))
@@ -75,6 +89,7 @@ export const openNode = Effect.fnUntraced(function* (
   )
   const workerScope = yield* Scope.fork(scope)
   yield* run(Layer.buildWithScope(Layer.provide(worker, services), workerScope))
+  if (runsChildren) yield* run(Layer.buildWithScope(EagerChild.toLayer(body), workerScope))
   return Object.assign(state, {
     run,
     stop: Scope.close(workerScope, Exit.void),
