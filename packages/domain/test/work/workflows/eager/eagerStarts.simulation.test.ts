@@ -41,7 +41,8 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
   let [numbers, isCalm] = [0, false]
   const body = Effect.fnUntraced(function* ({ key }: Payload) {
     const got: Array<unknown> = []
-    for (const i of range(3)) {
+    const isChild = key.startsWith("child")
+    for (const i of range(isChild ? 1 : 3)) {
       const work = Effect.suspend(() => {
         seen.push([key, [...got]])
         if (i === 2) situations.note("a repeated last step", lastSteps.size === lastSteps.add(key).size)
@@ -49,7 +50,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
       })
       got.push(yield* step(`${i}`, work))
       const child = `child of ${key}`
-      if (i === 0 && Number(key) % 2 === 0) seen.push([child, yield* EagerChild.execute({ key: child })])
+      if (i === 0 && !isChild) seen.push([child, yield* EagerChild.execute({ key: child })])
     }
     return got
   })
@@ -68,7 +69,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
     }
     const way = Effect.suspend(() => Effect.sleep(random.between(1, 4)))
     const around: Node["around"] = (commit, isEagerStart, startsChild) => {
-      if (isCalm || !random.chance(isEagerStart ? 0.4 : 0.05)) return commit
+      if (isCalm || !random.chance(isEagerStart ? 0.3 : 0.03)) return commit
       const place = !isEagerStart ? "another commit" : startsChild ? "an eager child" : "an eager start"
       const fault = faultOrder[faultCounts[place]++ % faultOrder.length]!
       situations.note(`${fault} at ${place}`)
