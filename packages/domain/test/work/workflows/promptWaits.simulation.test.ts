@@ -5,7 +5,7 @@
  *
  * The default run has 2 seeds, `WEFT_SCALE=full` 500. `WEFT_SEED` and `WEFT_HISTORIES` choose a range of seeds.
  */
-import { Clock, Effect, Layer, Logger, Random, Schema } from "effect"
+import { Clock, Effect, Layer, Logger, Random, Schedule, Schema } from "effect"
 import { assert, it } from "vitest"
 import { StoreError } from "../../../src/backend/StoreError.ts"
 import * as DList from "../../../src/data/collections/DList.ts"
@@ -45,10 +45,19 @@ const workers = Layer.mergeAll(
   Child.toLayer(() => step("work", someTime))
 ).pipe(Layer.provideMerge(WeftWorkflow.layer({ concurrency: 4, grace: 0 })))
 
+const persistently = <A>(body: Effect.Effect<A, StoreError, Store | Tx.Transaction>) =>
+  Effect.retry(Tx.transact(body), Schedule.spaced(100))
+
 const converse = Effect.fnUntraced(function* (key: string) {
   const id = yield* Talk.execute({ key }, { discard: true })
-  for (const i of rounds)
-    yield* Effect.andThen(someTime, Tx.transact(executions.signal(["Talk", id], `${i}`, { value: "go" })))
+  for (const i of rounds) {
+    const isDone = Effect.map(done.values(), (all) => all.some((it) => it[0] === key && it[1] === i))
+    if (yield* persistently(isDone)) continue
+    yield* (yield* Random.nextBoolean) ? someTime : Effect.flatMap(Random.nextIntBetween(985, 1_015), Effect.sleep)
+    yield* persistently(executions.signal(["Talk", id], `${i}`, { value: "go" }))
+    // The next signal would make up for a lost wake-up.
+    yield* persistently(Effect.flatMap(isDone, Tx.check))
+  }
 })
 
 const queue = executions.queue("Talk")

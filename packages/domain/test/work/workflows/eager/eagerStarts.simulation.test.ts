@@ -9,6 +9,7 @@ import { Clock, Duration, Effect, Logger, Option } from "effect"
 import { assert, it } from "vitest"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../../../src/data/sessions/Sessions.ts"
+import { Store } from "../../../../src/stm/store/Store.ts"
 import { chooseSeed, Prng } from "../../../../testing/Prng.ts"
 import { isFullScale } from "../../../../testing/scale.ts"
 import { Sim } from "../../../../testing/Sim.ts"
@@ -82,10 +83,12 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
       if (fault !== "a lost reply") return random.chance(0.5) ? commit : Effect.andThen(ifRunning, commit)
       return Effect.andThen(commit, Effect.fail(noReply))
     }
-    const opened = Effect.map(
+    const opened = Effect.flatMap(
       openNode(server, body, { route: { there: way, back: way }, runsChildren: true }),
       (node) => {
         nodes[index] = Object.assign(node, { around })
+        // The close of an idle session would requeue a job that its worker has forgotten.
+        return Effect.ignore(node.run(Effect.map(Sessions.current(Store), (session) => session.pin())))
       }
     )
     kills.push(() => (isDead = true))

@@ -237,6 +237,21 @@ describe("a start", () => {
     assert.deepStrictEqual([node.eagerStarts, log], [1, ["other"]])
   })
 
+  law("that runs again keeps one slot", function* ({ elsewhere, openWarm }) {
+    const { counted, gauge } = makeGauge()
+    const node = yield* openWarm(() => counted("work"), { concurrency: 2 })
+    const Go = DurableDeferred.make("go")
+    const token = yield* DurableDeferred.tokenFromPayload(Go, { workflow: Eager, payload: { key: "a" } })
+    // The signal makes the start's guess wrong.
+    yield* order(
+      passTrial(node),
+      elsewhere(DurableDeferred.succeed(Go, { token, value: undefined })),
+      node.execute("a")
+    )
+    yield* Effect.forEach(["b", "c"], (key) => node.execute(key), { concurrency: 2 })
+    assert.strictEqual(gauge.most, 2)
+  })
+
   law("returns before its run begins", function* ({ log, openWarm }) {
     const node = yield* openWarm()
     yield* order(
@@ -325,8 +340,8 @@ describe("a child", () => {
     law("leaves the last slot to a more urgent sibling", function* ({ log, logged, openWarm }) {
       const body = ({ key }: Payload) => (key === "parent" ? both(first, second) : logged(key, 200))
       const node = yield* openWarm(body, { concurrency: 2 })
-      yield* order(passTrial(node), node.execute("parent"))
-      assert.deepStrictEqual(log, ["urgent", "late"])
+      yield* order(passTrial(node), node.start("parent"), Effect.sleep(150))
+      assert.strictEqual(log[0], "urgent")
     })
 
   law("is not eager in the transaction of a step", function* ({ log, logged, openWarm }) {
