@@ -39,7 +39,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
   /** For each key, the numbers that each call of a step has got from the steps before it, and the callers' results. */
   const seen: Array<readonly [key: string, numbers: unknown]> = []
   const lastSteps = new Set<string>()
-  let [numbers, isCalm] = [0, false]
+  let [numbers, isCalm, keepsSessions] = [0, false, false]
   const body = Effect.fnUntraced(function* ({ key }: Payload) {
     const got: Array<unknown> = []
     const isChild = key.startsWith("child")
@@ -72,7 +72,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
     const around: Node["around"] = (commit, isEagerStart, startsChild) => {
       if (isCalm || !random.chance(isEagerStart ? 0.3 : 0.03)) return commit
       const place = !isEagerStart ? "another commit" : startsChild ? "an eager child" : "an eager start"
-      const fault = faultOrder[faultCounts[place]++ % faultOrder.length]!
+      const fault = keepsSessions ? "a lost reply" : faultOrder[faultCounts[place]++ % faultOrder.length]!
       situations.note(`${fault} at ${place}`)
       if (fault === "a pause") pausedUntil = sim.elapsedMillis + random.pick([300, 2 * leaseMillis])
       if (fault === "a kill" && !isDead) {
@@ -102,6 +102,8 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
 
   // A call does not end if its process is killed.
   for (const i of range(80)) {
+    // The end of a session, too, would requeue a forgotten job.
+    keepsSessions = i >= 50
     const [node, key] = [random.pick(nodes), `${random.chance(0.1) ? Math.max(0, i - 3) : i}`]
     const call = random.chance(0.3)
       ? node.start(key)
