@@ -34,6 +34,20 @@ export const truncateJson = (json: Schema.Json): Schema.Json => {
   return text.length <= maxCellLength ? json : `${text.slice(0, maxCellLength)}…`
 }
 
+/**
+ * Shortens a value for a list. It cuts each long part by itself, so that no identifying field is lost behind one. Keeps
+ * `maxParts` fields or elements, and a third as many of each of those.
+ */
+export const abridged = (json: Schema.Json, maxParts: number = 24): Schema.Json => {
+  const cut = truncateJson(json)
+  if (cut === json || maxParts < 6 || typeof json !== "object" || json === null) return cut
+  const ofPart = (part: Schema.Json) => abridged(part, maxParts / 3)
+  if (Array.isArray(json)) return [...json.slice(0, maxParts).map(ofPart), ...(json.length > maxParts ? ["…"] : [])]
+  const fields = Object.entries(json)
+  const kept = fields.slice(0, maxParts).map(([name, field]) => [truncateJson(name), ofPart(field)])
+  return Object.fromEntries(fields.length > maxParts ? [...kept, ["…", `${fields.length - maxParts} more`]] : kept)
+}
+
 const isRecord = (json: Schema.Json): json is Schema.JsonObject => Predicate.isObject(json)
 
 const isAbsence = (shape: Shape): boolean => shape.t === "leaf" && ["Undefined", "Null"].includes(shape.kind)
