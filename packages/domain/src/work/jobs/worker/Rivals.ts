@@ -15,6 +15,9 @@ import type { JobCells } from "../stored/JobCells.ts"
 /** The takes of a trial. A parked worker that loses the race for a few of them stays awake (`IdlePolicy.ts`). */
 const trialTakes = 32
 
+/** Large takes last longer, which gives such a worker more time. So this many jobs count as one take, up to four. */
+const jobsOfTake = 8
+
 /** A trial that has not been passed after this many jobs begins anew, because the other workers may have gone. */
 const maxTrialJobs = 4_096
 
@@ -41,7 +44,9 @@ export class Rivals {
   }
 
   noteTake(jobs: ReadonlyArray<{ readonly id: string }>): void {
-    if (this.untaken.size > 0 && jobs.filter(({ id }) => this.untaken.delete(id)).length > 0) this.takes++
+    if (this.untaken.size === 0) return
+    const own = jobs.filter(({ id }) => this.untaken.delete(id)).length
+    this.takes += Math.min(4, Math.ceil(own / jobsOfTake))
   }
 
   /** Like `seemAbsent`, but first looks at the store. The worker must be idle. */

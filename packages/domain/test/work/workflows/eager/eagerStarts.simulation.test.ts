@@ -70,7 +70,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
     }
     const way = Effect.suspend(() => Effect.sleep(random.between(1, 4)))
     const around: Node["around"] = (commit, isEagerStart, startsChild) => {
-      if (isCalm || !random.chance(isEagerStart ? 0.3 : 0.03)) return commit
+      if (isCalm || !random.chance(isEagerStart ? 0.3 : 0.07)) return commit
       const place = !isEagerStart ? "another commit" : startsChild ? "an eager child" : "an eager start"
       const fault = keepsSessions ? "a lost reply" : faultOrder[faultCounts[place]++ % faultOrder.length]!
       situations.note(`${fault} at ${place}`)
@@ -103,7 +103,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
   // A call does not end if its process is killed.
   for (const i of range(80)) {
     // The end of a session, too, would requeue a forgotten job.
-    keepsSessions = i >= 50
+    keepsSessions = i >= 60
     const [node, key] = [random.pick(nodes), `${random.chance(0.1) ? Math.max(0, i - 3) : i}`]
     const call = random.chance(0.3)
       ? node.start(key)

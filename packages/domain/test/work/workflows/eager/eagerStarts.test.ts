@@ -371,6 +371,24 @@ describe("under load", () => {
     assert.strictEqual(node.eagerStarts, 24)
   })
 
+  const bursts = (node: Node, count: number) => {
+    const burst = (i: number) => Effect.forEach(range(34), (j) => node.execute(`${i} ${j}`), { concurrency: 34 })
+    return order(...range(count).map((i) => Effect.delay(burst(i), 20)))
+  }
+
+  law("large bursts become eager after a few takes", function* ({ openWarm }) {
+    const node = yield* openWarm(() => Effect.void)
+    yield* bursts(node, 10)
+    assert.isAtLeast(node.eagerStarts, 34 + 9)
+  })
+
+  law("large bursts still wake a parked process", function* ({ open, openWarm }) {
+    const { bodyOf, counts } = makeCounts(20)
+    yield* open(bodyOf(1))
+    yield* bursts(yield* openWarm(bodyOf(0)), 12)
+    assert.isAtLeast(counts[1]!, (12 * 34) / 4)
+  })
+
   law("each process runs a quarter of a backlog that one of them starts", function* ({ open, openWarm }) {
     const { bodyOf, counts } = makeCounts(200)
     const node = yield* openWarm(bodyOf(0), { concurrency: 4 })
