@@ -47,14 +47,26 @@ const latestError = (all: ReadonlyArray<Stats>): string | undefined =>
   all.findLast(({ course, kind }) => isTransaction(kind) && course?.fault !== undefined)?.course?.fault?.cause ??
   all.findLast(({ detail }) => detail !== "")?.detail
 
+/** Calls that should have had this many errors have none by chance about once in a thousand times. */
+const missingErrors = 7
+
 /**
- * Returns the step in which the latest series of errors has begun. Only a step with calls and no error ends a series:
- * jobs that keep failing wait ever longer for their next attempt, and leave steps without calls.
+ * Returns the step in which the latest series of errors has begun. Only enough calls without an error end a series. A
+ * step may have none by chance, and jobs that keep failing wait ever longer, so they leave steps without calls.
  */
 const firstOfLastErrors = (calls: ReadonlyArray<number>, errors: ReadonlyArray<number>): number | undefined => {
-  const last = errors.findLastIndex((count) => count > 0)
-  const healthy = calls.findLastIndex((count, step) => step < last && count > 0 && errors[step] === 0)
-  return last < 0 ? undefined : errors.findIndex((count, step) => step > healthy && count > 0)
+  let first: number | undefined
+  let [seriesCalls, seriesErrors, healthyCalls] = [0, 0, 0]
+  for (let step = errors.findLastIndex((count) => count > 0); step >= 0; step--) {
+    if (errors[step] === 0) healthyCalls += calls[step]!
+    else if (healthyCalls * seriesErrors > missingErrors * seriesCalls) break
+    else {
+      seriesCalls += healthyCalls + calls[step]!
+      seriesErrors += errors[step]!
+      ;[first, healthyCalls] = [step, 0]
+    }
+  }
+  return first
 }
 
 const rowOf = (history: History, name: string, found: ReadonlyArray<InStep>): Responses.NameStats => {
