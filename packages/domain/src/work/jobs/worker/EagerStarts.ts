@@ -41,7 +41,7 @@ export interface Handover<A> {
 /** Like `add`, but leases the job if it may start now. Returns whether it does. */
 export type AddEagerly<A> = (
   value: A,
-  options: Pick<AddOptions, "group" | "id"> & { readonly priority: number },
+  options: Pick<AddOptions, "group" | "id" | "priority">,
   handover: Handover<A>
 ) => Effect.Effect<boolean, StoreError, any>
 
@@ -82,9 +82,9 @@ export class EagerStarts<A> {
         addEncoded(queue, tx, queue.base.values.encode(tx, value, queue.cells.jobs), options, value, (id, waiting) => {
           // Only its group decides when such a job starts.
           const isFree = waiting.group === undefined
-          const mayStart = isFree && leases.overtakesNone(options.priority)
+          const mayStart = isFree && leases.overtakesNone(queue.cells.name, waiting.priority)
           const active = mayStart ? this.lease(tx, leases, worker, id, waiting, handover) : undefined
-          leases.noteJob(tx, options.priority, (isLeased = active !== undefined))
+          isLeased = active !== undefined
           if (isFree && !isLeased) tx.onCommit({ effect: Effect.sync(() => worker.rivals.noteAdded(id)) })
           return active ?? waiting
         })

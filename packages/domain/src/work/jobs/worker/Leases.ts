@@ -8,8 +8,10 @@ import type * as Exit from "effect/Exit"
 import type { Key } from "../../../core/keys/Key.ts"
 import { typeId } from "../../../core/typeId.ts"
 import type * as Sessions from "../../../data/sessions/Sessions.ts"
+import { asAttempt } from "../../../stm/kernel/Attempt.ts"
 import type { Participant } from "../../../stm/kernel/Participant.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
+import type { JobMetadata } from "../stored/JobValue.ts"
 import type { ActiveJob } from "./ActiveJob.ts"
 
 /** A slot that an idle worker keeps free for one transaction. Exactly one of its methods must be called. */
@@ -36,12 +38,15 @@ interface Lease<A> {
 export class Leases implements Participant {
   static readonly is = typeId(this, "Leases")
   private readonly byJob = new Map<Key, Lease<any>>()
-  /** Priorities, of which the lowest is the most urgent. The first counts in all attempts, so that a restart ends. */
-  private firstWaiting = Infinity
-  private lastLeased = -Infinity
+  /**
+   * Priorities by queue, of which the lowest is the most urgent. The first counts in all attempts, so that a restart
+   * ends.
+   */
+  private readonly firstWaiting = new Map<string, number>()
+  private readonly lastLeased = new Map<string, number>()
 
   beforeBody(): undefined {
-    this.lastLeased = -Infinity
+    this.lastLeased.clear()
   }
 
   /** Returns the slot of a job. All attempts share it. */
@@ -51,16 +56,21 @@ export class Leases implements Participant {
     return this.byJob.get(job)
   }
 
-  /** Whether a job is more urgent than all that this transaction has left waiting. */
-  overtakesNone(priority: number): boolean {
-    return priority < this.firstWaiting
+  /** Whether a job is more urgent than all that this transaction has left waiting in its queue. */
+  overtakesNone(queue: string, priority: number): boolean {
+    return priority < (this.firstWaiting.get(queue) ?? Infinity)
   }
 
-  /** Restarts the transaction if a job must wait, and a less urgent one has got a slot. */
-  noteJob(tx: TxView, priority: number, isLeased: boolean): void {
-    if (isLeased) this.lastLeased = Math.max(this.lastLeased, priority)
-    else this.firstWaiting = Math.min(this.firstWaiting, priority)
-    if (this.firstWaiting < this.lastLeased) tx.restart("a less urgent job had taken the last slot")
+  /** Restarts the transaction if a new job must wait, and a less urgent one has got a slot. */
+  static noteJob(tx: TxView, queue: string, { priority, state }: JobMetadata): void {
+    const leases = asAttempt(tx).transaction.find(Leases.is)
+    if (leases === undefined) return
+    const lastLeased = leases.lastLeased.get(queue) ?? -Infinity
+    if (state === "active") leases.lastLeased.set(queue, Math.max(lastLeased, priority))
+    else if (leases.overtakesNone(queue, priority)) {
+      leases.firstWaiting.set(queue, priority)
+      if (priority < lastLeased) tx.restart("a less urgent job had taken the last slot")
+    }
   }
 
   afterEnd(exit: Exit.Exit<unknown, unknown>): void {

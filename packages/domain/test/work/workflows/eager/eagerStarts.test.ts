@@ -15,7 +15,7 @@ import { withoutReports } from "../../../support/withoutReports.ts"
 import { executions, sleep, step, transactional } from "../../../support/workflows/support.ts"
 import { inOrder, wait3s, type WorkflowCode } from "../laws.ts"
 import { makeGauge, range } from "../scheduling/shop.ts"
-import { Eager, type Node, type NodeOptions, noReply, openNode, type Payload } from "./nodes.ts"
+import { Eager, EagerChild, type Node, type NodeOptions, noReply, openNode, type Payload } from "./nodes.ts"
 
 const queue = executions.queue("Eager")
 const soon = Effect.sleep(100)
@@ -343,6 +343,27 @@ describe("a child", () => {
       yield* order(passTrial(node), node.start("parent"), Effect.sleep(150))
       assert.strictEqual(log[0], "urgent")
     })
+
+  const neverEager: Record<string, WorkflowCode> = {
+    "has an open key": Eager.execute({ key: "urgent", scheduling: { open: { key: "k" } } }),
+    "is detached": Eager.execute({ key: "urgent" }, { discard: true, detached: true })
+  }
+  for (const [what, urgent] of Object.entries(neverEager))
+    law(`leaves the last slot to a more urgent sibling that ${what}`, function* ({ log, logged, openWarm }) {
+      const body = ({ key }: Payload) => (key === "parent" ? both(urgent, child("late", 1)) : logged(key, 200))
+      const node = yield* openWarm(body, { concurrency: 2 })
+      yield* order(passTrial(node), node.start("parent"), Effect.sleep(150))
+      assert.strictEqual(log[0], "urgent")
+    })
+
+  law("is eager beside a more urgent sibling of another workflow", function* ({ logged, openWarm }) {
+    const siblings = both(EagerChild.execute({ key: "urgent" }), child("late", 1))
+    const node = yield* openWarm(({ key }) => (key === "parent" ? siblings : logged(key)))
+    yield* passTrial(node)
+    node.eagerStarts = 0
+    yield* order(node.start("parent"), soon)
+    assert.strictEqual(node.eagerStarts, 2)
+  })
 
   law("is not eager in the transaction of a step", function* ({ log, logged, openWarm }) {
     const start = transactional("start", Eager.execute({ key: "a" }, { discard: true }))
