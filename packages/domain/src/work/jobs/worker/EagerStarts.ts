@@ -8,6 +8,7 @@
  *
  * The least busy worker should get a new job. So the worker must also run no job, or be the only one (`Rivals.ts`).
  */
+/// <reference lib="es2026.collection" />
 import * as Context from "effect/Context"
 import * as Effect from "effect/Effect"
 import type { StoreError } from "../../../backend/StoreError.ts"
