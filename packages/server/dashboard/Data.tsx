@@ -41,6 +41,15 @@ export const Collections = ({ collections, params }: Pick<Status, "collections">
 const sizeOf = ({ count: size, hasMore }: Section): string | undefined =>
   size === undefined ? undefined : `${count(size)}${hasMore === true ? " or more" : ""}`
 
+/** Of the names of sections, these are nouns. */
+const singulars = new Map(Object.entries({ entries: "entry", elements: "element", items: "item", messages: "message" }))
+
+/** `1 entry`, `1,000 or more waiting`. */
+const sizeInWords = (section: Section): string => {
+  const size = sizeOf(section)
+  return `${size} ${(size === "1" && singulars.get(section.name)) || section.name}`
+}
+
 const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
   <Table
     rows={useDetails(collections, 1)}
@@ -58,7 +67,7 @@ const CollectionTable = ({ collections }: Pick<Status, "collections">) => (
       {
         title: "size or value",
         class: "number",
-        cell: ({ sections: [first, second] }) => first && (second ? `${sizeOf(first)} ${first.name}` : sizeOf(first))
+        cell: ({ sections: [first, second] }) => first && (second ? sizeInWords(first) : sizeOf(first))
       }
     ]}
     keyOf={({ name }) => name}
@@ -100,9 +109,7 @@ const OneCollection = ({ listed, params }: { readonly listed: Collection; readon
   }))
   const mayWrite = sections.some(({ actions }) => actions.length > 0)
   const size =
-    sections.length === 1 && kind !== "DCounter" && section?.count !== undefined
-      ? ` · ${count(section.count)} ${section.name}`
-      : ""
+    sections.length === 1 && kind !== "DCounter" && section?.count !== undefined ? ` · ${sizeInWords(section)}` : ""
   return (
     <>
       <Heading title={name} note={kind + size} />

@@ -9,6 +9,7 @@ import * as Layer from "effect/Layer"
 import * as ManagedRuntime from "effect/ManagedRuntime"
 import * as FetchHttpClient from "effect/http/FetchHttpClient"
 import * as HttpClient from "effect/http/HttpClient"
+import type { HttpClientResponse } from "effect/http/HttpClientResponse"
 import * as RpcClient from "effect/rpc/RpcClient"
 import { RpcClientError } from "effect/rpc/RpcClientError"
 import type * as RpcGroup from "effect/rpc/RpcGroup"
@@ -24,20 +25,34 @@ class Admin extends Context.Service<Admin, RpcClient.RpcClient<RpcGroup.Rpcs<typ
 
 export type Call<A> = (admin: Admin["Service"]) => Effect.Effect<A, StoreError | RpcClientError>
 
-let hasLoginEnded = false
+/** Why the last response has refused its call, if it has. The error of the RPC client does not tell. */
+let refusal: string | undefined
 
-/** After a login has ended, the server answers the page's address with its form. */
-const noteStatus = (status: number): void => {
-  hasLoginEnded = status === 401
-  if (hasLoginEnded) reloadUnlessUnsaved()
+const forbidden = "The server has refused this request (status 403)"
+
+const refusalIn = ({ headers, status }: HttpClientResponse, text: string): string | undefined => {
+  if (status !== 403) return status === 401 ? loginEnded : undefined
+  return (headers["content-type"]?.startsWith("text/plain") === true && text.trim()) || forbidden
 }
+
+const noteRefusal = (response: HttpClientResponse): Effect.Effect<void> =>
+  Effect.map(response.status === 403 ? Effect.orElseSucceed(response.text, () => "") : Effect.succeed(""), (text) => {
+    refusal = refusalIn(response, text)
+    // After a login has ended, the server answers the page's address with its form.
+    if (refusal === loginEnded) reloadUnlessUnsaved()
+  })
 
 const runtime = ManagedRuntime.make(
   Layer.effect(Admin, RpcClient.make(AdminRpcs)).pipe(
     Layer.provide(
       RpcClient.layerProtocolHttp({
         url: new URL("rpc", location.href).href,
-        transformClient: HttpClient.tap(({ status }) => Effect.sync(() => noteStatus(status)))
+        transformClient: (client) =>
+          client.pipe(
+            HttpClient.tap(noteRefusal),
+            // A call without a response may have been made, whatever became of the one before.
+            HttpClient.tapError(() => Effect.sync(() => void (refusal = undefined)))
+          )
       })
     ),
     Layer.provide([FetchHttpClient.layer, RpcSerialization.layerJson])
@@ -56,7 +71,7 @@ export const loginEnded = "Your login has ended"
 const problemOf = (cause: Cause.Cause<unknown>): string => {
   const error = Cause.squash(cause)
   if (error instanceof StoreError) return error.reason.message
-  if (error instanceof RpcClientError && hasLoginEnded) return loginEnded
+  if (error instanceof RpcClientError && refusal !== undefined) return refusal
   const isLost = error instanceof RpcClientError || Cause.isTimeoutError(error)
   return isLost ? notResponding : error instanceof Error ? error.message : String(error)
 }

@@ -2,7 +2,7 @@
 import { Array, Effect, Exit, Schedule, Schema, Scope } from "effect"
 import type { Page as Tab } from "playwright-core"
 import { expect, it, onTestFinished } from "vitest"
-import { DJobs, DTopic } from "@weft/domain"
+import { DJobs, DMap, DSet, DTopic } from "@weft/domain"
 import { hangMillis } from "@weft/domain/test/timeouts"
 import { until } from "@weft/domain/test/until"
 import { isFullScale } from "@weft/domain/testing/scale"
@@ -84,6 +84,20 @@ export const counts: Suite = (start) => {
       const rows = Math.min(count!, pageRows) / (params.has("subscription") ? 2 : 1)
       await eventually(() => shownList(tab), link).toMatchObject({ rows })
     }
+  })
+
+  it("a heading counts a single row in the singular", async () => {
+    const { service, tab, visit } = await start()
+    const map = DMap.make("map", { key: Schema.Int, value: Schema.Int })
+    const set = DSet.make("set", { value: Schema.Int })
+    const note = () => tab.locator(".heading .muted").innerText()
+    await service.runPromise(Effect.andThen(map.set(1, 1), set.add(1)))
+    await visit("data?name=set")
+    await eventually(note).toBe("DSet · 1 element")
+    await visit("data?name=map")
+    await eventually(note).toBe("DMap · 1 entry")
+    await service.runPromise(map.set(2, 2))
+    await eventually(note).toBe("DMap · 2 entries")
   })
 
   it("the overview counts the dead jobs of each name by their errors", async () => {

@@ -126,6 +126,24 @@ const logins: Suite = (start) => {
     expect(await tab.getByRole("alert").innerText()).toBe("")
   })
 
+  it("a refused call says why, and not that its change may have been made", async () => {
+    const { press, see, service, tab, visit } = await start()
+    await service.runPromise(failItems(uploads, ["a.pdf"]))
+    await visit("data?name=uploads&section=dead")
+    await see("a.pdf")
+    // Behind a proxy that changes `Host`, that differs from `Origin`, too.
+    await tab.route(/\/rpc\b/, async (route) => {
+      const headers = { ...route.request().headers(), origin: "https://ops.example" }
+      await route.fulfill({ response: await route.fetch({ headers }) })
+    })
+    await press("Retry")
+    await notice(tab).waitFor()
+    expect(await notice(tab).innerText()).toMatch(/^This request may come from another website.*--http-name\)$/)
+    await see("(--http-name). What you see is outdated.")
+    await tab.unrouteAll({ behavior: "ignoreErrors" })
+    await tab.getByRole("alert").first().waitFor({ state: "detached" })
+  })
+
   it.each(["login", "login/", "logout"])("/%s leads to the form, or to a dashboard that has none", async (path) => {
     const [guarded, open] = [await start({ token: Redacted.make("root") }), await start()]
     await guarded.tab.goto(`${guarded.url}/${path}`)
