@@ -12,7 +12,7 @@ import type * as RpcGroup from "effect/rpc/RpcGroup"
 import * as Stream from "effect/Stream"
 import { Backend } from "@weft/domain/Backend"
 import * as Catalog from "@weft/domain/Catalog"
-import { InspectCollections, InspectJobs, skipMessage, storeNow } from "@weft/domain/internal"
+import { InspectJobs, skipMessage, storeNow } from "@weft/domain/internal"
 import * as Workflows from "@weft/domain/internal/Workflows"
 import { Store } from "@weft/domain/Store"
 import type { Identity } from "../auth/Authenticator.ts"
@@ -32,7 +32,7 @@ import { editEntry, entryOf } from "./maps.ts"
 import { searchStepOf } from "./mapSearch.ts"
 import { overviewOf, sampleEachSecond } from "./overview.ts"
 import { clients, endSession, lockRequests, processNames } from "./processes.ts"
-import { statsOf, statsOfQueue, hotKeysOf, statsOfTransaction } from "./reports.ts"
+import { statsOf, statsOfQueue, readHotKeys, statsOfTransaction } from "./reports.ts"
 import { revealIf } from "./secrets.ts"
 import { collectionOf, makeAdminReads, statusOf } from "./status.ts"
 import { subscriptionsOf } from "./topics.ts"
@@ -242,10 +242,7 @@ const reportHandlers = ({ asServer, history }: Shared, viewer: Read<Viewer>, onl
     return isOneQueue ? statsOfQueue(found, name, job) : statsOf(found, kind, isWanted)
   }),
   "Admin.hotKeys": ({ span }: Payload<"Admin.hotKeys">) =>
-    Effect.andThen(
-      onlyAdministrators,
-      asServer(Effect.zipWith(history(span), InspectCollections.kindsAndIndexes, hotKeysOf))
-    )
+    Effect.andThen(onlyAdministrators, asServer(Effect.flatMap(history(span), readHotKeys)))
 })
 
 const sectionHandlers = (shared: Shared, bulk: BulkRuns, viewer: Read<Viewer>) => {

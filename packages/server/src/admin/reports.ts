@@ -1,19 +1,26 @@
 /**
  * Sums up what processes have reported, for the dashboard and `weft problems`: the stats of each name, and the *hot
- * keys*, on which attempts conflict. Pure.
+ * keys*, on which attempts conflict. Pure, except for `readHotKeys`.
  *
  * The input is a `History`: the reports of a span of time, in *steps* of equal length. A conflict is attributed to the
  * keys whose change has caused it.
  */
-import type { Key } from "@weft/domain/core/keys/Key"
-import { encodePart } from "@weft/domain/core/keys/KeyCodec"
-import { format } from "@weft/domain/core/keys/KeyDecode"
+import * as Effect from "effect/Effect"
+import * as Option from "effect/Option"
+import * as Result from "effect/Result"
+import type * as Schema from "effect/Schema"
+import * as Catalog from "@weft/domain/Catalog"
+import type { Key, Part } from "@weft/domain/core/keys/Key"
+import { encode, encodePart } from "@weft/domain/core/keys/KeyCodec"
+import { decode, format } from "@weft/domain/core/keys/KeyDecode"
 import { type Stats, sumByName } from "@weft/domain/core/reports/Stats"
 import * as Histogram from "@weft/domain/core/reports/Histogram"
-import type { InspectHistory } from "@weft/domain/internal"
+import { InspectCollections, type InspectHistory } from "@weft/domain/internal"
 import { maxRows } from "../protocol/operators/AdminResponses.ts"
 import type * as Responses from "../protocol/operators/ReportResponses.ts"
 import { remediesOf, keyInWords } from "@weft/domain/core/keyNames"
+import { keyShapeOf, withDates } from "./columns.ts"
+import { type Read, withoutPatterns } from "./Viewer.ts"
 
 type History = InspectHistory.History
 
@@ -150,11 +157,13 @@ const shareOf = ({ calls, conflicts, kind }: Stats, lost: number): number =>
 
 const maxHotKeys = 24
 
+type HotKey = Responses.HotKey & { readonly stored: Key }
+
 /**
  * Returns the keys with the most conflicts. Each key is described for people by `keyInWords`. Keys with the same
  * description count as one, such as all cells of an index. `kinds` has the kind of each collection.
  */
-export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<Responses.HotKey> => {
+export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>): ReadonlyArray<HotKey> => {
   const found = inSteps(history, ({ kind }) => isTransaction(kind))
   const totals = Map.groupBy(sumByName(found.map(([, stats]) => stats)), ({ name }) => name)
   const words = new Map<Key, string>()
@@ -192,6 +201,7 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       )
       return {
         key,
+        stored: same[0]!.stored,
         collection: [...kinds.keys()].find((name) => same[0]!.stored.startsWith(encodePart(name))),
         remedies: remediesOf(format(same[0]!.stored), kinds),
         lost,
@@ -200,3 +210,30 @@ export const hotKeysOf = (history: History, kinds: ReadonlyMap<string, string>):
       }
     })
 }
+
+/** Returns the key of an entry with its times as strings. Other keys, such as those of ranges, stay as they are. */
+const keyWithDates = (entry: Catalog.Entry, stored: Key): Key =>
+  Result.getOrElse(
+    Result.try(() => {
+      const parts = decode(stored)
+      // The casts are right for numbers and tuples, and `withDates` changes nothing else.
+      const shown = () => withDates(keyShapeOf(entry), parts[2] as Schema.Json) as Part
+      return parts[1] === true ? encode(parts.with(2, shown())) : stored
+    }),
+    () => stored
+  )
+
+/** Like `hotKeysOf`, and shows the times in keys as tables do. Also reads the Schemas of their collections. */
+export const readHotKeys: (history: History) => Read<ReadonlyArray<Responses.HotKey>> = Effect.fnUntraced(function* (
+  history: History
+) {
+  const kinds = yield* InspectCollections.kindsAndIndexes
+  const hot = hotKeysOf(history, kinds)
+  const names = new Set(hot.flatMap(({ collection }) => collection ?? []))
+  const entries = (yield* withoutPatterns(Effect.forEach(names, (name) => Catalog.get(name)))).flatMap(Option.toArray)
+  return hot.map(({ stored, ...each }) => {
+    const entry = entries.find(({ name }) => name === each.collection)
+    if (entry === undefined || entry.kind === "unreadable") return each
+    return { ...each, key: keyInWords(format(keyWithDates(entry, stored)), kinds) }
+  })
+})

@@ -35,7 +35,7 @@ import { openProcess, remote } from "@weft/domain/test/FarStore"
 import { isFullScale } from "@weft/domain/testing/scale"
 import { Sim } from "@weft/domain/testing/Sim"
 import { until } from "@weft/domain/test/until"
-import { statsOf, statsOfQueue, hotKeysOf } from "../../src/admin/reports.ts"
+import { statsOf, statsOfQueue, hotKeysOf, readHotKeys } from "../../src/admin/reports.ts"
 import { statusOf } from "../../src/admin/status.ts"
 import { administrator, type Viewer } from "../../src/admin/Viewer.ts"
 import { Access } from "../../src/auth/Access.ts"
@@ -137,6 +137,25 @@ it.effect("a key on which most attempts conflict is a problem, with its transact
       hot!.losers.map(({ lost, name }) => `${name} ${lost}`),
       ["buy 80", "restock 60", "(no name) 60"]
     )
+  }).pipe(Effect.provide(onMemory()))
+)
+
+it.effect("a hot key that is a date is named as one, in its problem and in the list", () =>
+  Effect.gen(function* () {
+    const sales = DMap.make("sales", { key: Schema.Tuple([Schema.Int, Schema.DateFromMillis]), value: Schema.Int })
+    const key = [7, new Date("2026-03-14")] as const
+    const other = yield* Layer.build(Layer.fresh(reporting(yield* Backend, 0)))
+    const interfere = Effect.promise(() => Effect.runPromise(Effect.provide(sales.set(key, 0), other)))
+    let left = 60
+    const body = Effect.andThen(
+      sales.get(key),
+      Effect.suspend(() => Effect.andThen(left-- > 0 ? interfere : Effect.void, stock.set("pears", 1)))
+    )
+    yield* Effect.andThen(sales.set(key, 1), stock.set("pears", 0))
+    yield* Tx.transactWith(body, { label: "buy", escalate: false, retry: Schedule.forever })
+    const name = "sales: 7, 2026-03-14T00:00:00.000Z"
+    expect(yield* afterReport).toContainEqual(expect.stringContaining(`key "${name}": most attempts lose`))
+    expect(yield* readHotKeys(yield* InspectHistory.reader()("hour"))).toMatchObject([{ key: name }])
   }).pipe(Effect.provide(onMemory()))
 )
 

@@ -6,9 +6,8 @@ import * as Effect from "effect/Effect"
 import { isLeadership } from "@weft/domain/core/locks/CoordinationCells"
 import { minOverdueMillis } from "@weft/domain/core/reports/Course"
 import { otherNames } from "@weft/domain/core/reports/Stats"
-import { InspectCollections } from "@weft/domain/internal"
 import type { Problem } from "../../protocol/operators/AdminResponses.ts"
-import { hotKeysOf } from "../reports.ts"
+import { readHotKeys } from "../reports.ts"
 import { minutes, plural } from "../words.ts"
 import type { CheckContext } from "./CheckContext.ts"
 import { dayMillis, recentMillis, type Track } from "./Past.ts"
@@ -33,7 +32,7 @@ const maxListed = 20
 
 const hotKeys = Effect.fnUntraced(function* ({ past: { recent } }: CheckContext) {
   if (recent.steps.flat().reduce((all, { conflicts }) => all + conflicts, 0) < minCounts.conflicts) return []
-  return hotKeysOf(recent, yield* InspectCollections.kindsAndIndexes).flatMap(({ collection, key, losers }) => {
+  return (yield* readHotKeys(recent)).flatMap(({ collection, key, losers }) => {
     const worst = losers.filter(({ share }) => share > 0.5)
     if (worst.reduce((all, { lost }) => all + lost, 0) < minCounts.conflicts) return []
     const shares = worst.slice(0, 3).map(({ name, share }) => `${name} loses ${Math.round(100 * share)} %`)
