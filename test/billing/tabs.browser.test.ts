@@ -207,6 +207,24 @@ const suite = (portal: Portal) => {
     await see(other, "Bob, you owe")
   })
 
+  it("an unfinished logout and an application on another port leave each other alone", async () => {
+    const { network, tab } = await visit()
+    const [site, context] = [tab.url(), tab.context()]
+    await context.route(`${site}logout`, (route) => route.abort())
+    await press(tab, "Log out")
+    await see(tab, "You are not logged out yet")
+    network.beginOutage("refuses")
+
+    // Browsers share cookies between the ports of a host.
+    const other = await context.newPage()
+    await other.goto(service().url)
+    await other.getByText(/Send me a link|you owe/).waitFor()
+    expect(await textOf(other)).toContain("you owe")
+    await logIn(other, service().url, "bob@example.com")
+    const notes = async () => (await context.cookies()).flatMap(({ name }) => (name.includes("logout") ? name : []))
+    expect(await notes()).toEqual([`weft-logout-logout-${new URL(site).port}`])
+  })
+
   it("the next customer sees no invoice of the last one in an alert", async () => {
     const id = await issue()
     const { goOffline, tab } = await visit()

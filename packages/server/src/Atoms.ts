@@ -173,8 +173,9 @@ export interface Atoms<A extends Declarations> {
    * `"retrying"` after a failed request. Meanwhile no tab connects: queries are loading, and calls fail with `Closed`.
    * The browser warns before leaving. If the user leaves anyway, another open tab or the next visit continues.
    *
-   * For that, the page sets a cookie: `weft-logout-logout` for `/logout`. Remove it in a login route of your own, as
-   * `Login.withSessions` does. Otherwise an unfinished logout ends the next login.
+   * For that, the page sets a cookie: `weft-logout-logout` for `/logout`, or `weft-logout-logout-3000` on port 3000.
+   * For a route on another host, it ends with that host, with dashes for dots. Remove it in a login route of your own,
+   * as `Login.withSessions` does. Otherwise an unfinished logout ends the next login.
    */
   readonly logout: (url: string) => Atom.Writable<"idle" | "sending" | "retrying", void>
   /** The number of pending mutation calls. A page reload would lose those that were not sent. */

@@ -228,8 +228,8 @@ export const withSessions = <F extends object, R = never>(
   const login = make({
     name,
     permissions,
-    authenticate: Effect.fnUntraced(function* ({ cookies }) {
-      const token = cookie.tokenIn(cookies)
+    authenticate: Effect.fnUntraced(function* (request) {
+      const token = cookie.tokenIn(request)
       const session = token === undefined ? undefined : yield* stored.find(token)
       if (session === undefined) return undefined
       const fields = yield* identify(session.user)

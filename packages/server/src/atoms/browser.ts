@@ -1,11 +1,15 @@
 /** What atoms need from the browser: its other tabs, the page's events, and cookies. Other runtimes may lack each. */
 import * as Atom from "effect/reactivity/Atom"
 
-const page: Partial<EventTarget> & { readonly document?: { cookie: string } } = globalThis as object
+const page: Partial<EventTarget> & { readonly document?: { cookie: string; readonly baseURI?: string } } =
+  globalThis as object
 
 type Channel = InstanceType<typeof BroadcastChannel> & { readonly unref?: () => unknown }
 
 export const isInPage = (): boolean => page.document !== undefined
+
+/** The address against which `fetch` resolves a relative one. */
+export const baseUrl = (): string | undefined => page.document?.baseURI
 
 /** Listens to the other tabs of this origin, as long as the atom lives. Returns the function that sends to them. */
 export const openChannel = <M>(get: Atom.AtomContext, name: string, listener: (message: M) => void) => {

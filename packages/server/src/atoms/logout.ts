@@ -9,7 +9,7 @@ import * as Effect from "effect/Effect"
 import * as Atom from "effect/reactivity/Atom"
 import type { AtomRegistry } from "effect/reactivity/AtomRegistry"
 import { logoutCookieOf } from "../protocol/connection/logoutCookie.ts"
-import { hasCookie, onPage, openChannel, setCookie } from "./browser.ts"
+import { baseUrl, hasCookie, onPage, openChannel, setCookie } from "./browser.ts"
 import { warnOnLeave } from "./warnOnLeave.ts"
 
 export type LogoutState = "idle" | "sending" | "retrying"
@@ -19,6 +19,8 @@ const pauseMillis = 1000
 
 /** The note must outlast the cookie of any session. Browsers allow 400 days. */
 const noteSeconds = 400 * 24 * 3600
+
+const noteOf = (route: string): string => logoutCookieOf(route, baseUrl())
 
 /** The WebSocket sends the cookie to another origin, too. A route that gets none would confirm, and end nothing. */
 const request = { method: "POST", credentials: "include", headers: { accept: "application/json" } } as const
@@ -74,20 +76,20 @@ class Logouts {
 
   start(route: string): void {
     if (this.state !== "idle") return
-    setCookie(logoutCookieOf(route), noteSeconds)
-    const logout = { route, hasNote: hasCookie(logoutCookieOf(route)) }
+    setCookie(noteOf(route), noteSeconds)
+    const logout = { route, hasNote: hasCookie(noteOf(route)) }
     this.tell({ ...logout, server: this.client.server, hasEnded: false })
     this.run(warnOnLeave(this.repeat(logout)))
   }
 
   /** Continues a logout that has left its note. */
   resume(): void {
-    const route = [...this.client.routes].find((each) => hasCookie(logoutCookieOf(each)))
+    const route = [...this.client.routes].find((each) => hasCookie(noteOf(each)))
     if (route !== undefined) this.run(this.repeat({ route, hasNote: true }))
   }
 
   private repeat({ hasNote, route }: Logout): Effect.Effect<void> {
-    const note = logoutCookieOf(route)
+    const note = noteOf(route)
     return Effect.gen({ self: this }, function* () {
       // Without the note, the session's cookie may belong to the next login.
       while (!hasNote || hasCookie(note)) {

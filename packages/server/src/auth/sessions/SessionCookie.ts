@@ -3,6 +3,7 @@ import * as Effect from "effect/Effect"
 import type { HttpServerRequest } from "effect/http/HttpServerRequest"
 import * as HttpServerResponse from "effect/http/HttpServerResponse"
 import { logoutCookieOf } from "../../protocol/connection/logoutCookie.ts"
+import type { Request } from "../identity.ts"
 import * as pages from "./pages.ts"
 
 type Response = HttpServerResponse.HttpServerResponse
@@ -10,7 +11,14 @@ type Response = HttpServerResponse.HttpServerResponse
 /** How long a visitor waits for a store that hangs, in milliseconds. */
 const patienceMillis = 10_000
 
-const logoutNote = logoutCookieOf("/logout")
+type Cookies = Pick<Request, "cookies" | "headers">
+
+/** Names the notes of logouts that a request has for this login. Without an `Origin`, any port may be the page's. */
+const logoutNotesIn = ({ cookies, headers }: Cookies): ReadonlyArray<string> => {
+  const page = URL.parse(headers["origin"] ?? "")?.href
+  const own = logoutCookieOf("/logout", page)
+  return Object.keys(cookies).filter((name) => (page === undefined ? name.replace(/-\d+$/, "") : name) === own)
+}
 
 /** A script gets no redirect. It would see the status of the start page, which may be missing or need a login. */
 export const home = ({ headers }: HttpServerRequest): Response =>
@@ -39,8 +47,8 @@ export class SessionCookie {
   }
 
   /** The token that may open a connection. There is none if the user has logged out while the browser was offline. */
-  tokenIn(cookies: Readonly<Record<string, string | undefined>>): string | undefined {
-    return cookies[logoutNote] === undefined ? cookies[this.name] : undefined
+  tokenIn(request: Cookies): string | undefined {
+    return logoutNotesIn(request).length === 0 ? request.cookies[this.name] : undefined
   }
 
   /**
@@ -56,9 +64,10 @@ export class SessionCookie {
       ...options,
       ...expiry
     })
-    return request.cookies[logoutNote] === undefined
-      ? response
-      : HttpServerResponse.setCookieUnsafe(response, logoutNote, "", { path: "/", maxAge: 0 })
+    return logoutNotesIn(request).reduce(
+      (last, note) => HttpServerResponse.setCookieUnsafe(last, note, "", { path: "/", maxAge: 0 }),
+      response
+    )
   }
 
   /** Runs `work` unless the request is forged. If it fails or hangs, logs why and shows `onFailure`. */

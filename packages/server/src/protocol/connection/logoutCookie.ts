@@ -4,6 +4,13 @@
  * its next login. Pure.
  */
 
-/** `route`: the URL to which the page posts its logout. Each route has its own cookie, as a site may have several logins. */
-export const logoutCookieOf = (route: string): string =>
-  `weft-logout${new URL(route, "http://localhost").pathname.replaceAll(/[^\w-]/g, "-")}`
+/**
+ * `route`: the URL to which the `page` posts its logout. Each route has its own cookie, as a site may have several
+ * logins. Browsers share cookies between the ports of a host, so the name has the port, and a host that is not the page's.
+ */
+export const logoutCookieOf = (route: string, page = ""): string => {
+  const base = new URL(page.startsWith("http") ? page : "http://localhost")
+  const { host, hostname, pathname, port } = new URL(route, base)
+  const server = hostname === base.hostname ? port : host
+  return `weft-logout${pathname}${server && `-${server}`}`.replaceAll(/[^\w-]/g, "-")
+}
