@@ -54,8 +54,8 @@ const latestError = (all: ReadonlyArray<Stats>): string | undefined =>
   all.findLast(({ course, kind }) => isTransaction(kind) && course?.fault !== undefined)?.course?.fault?.cause ??
   all.findLast(({ detail }) => detail !== "")?.detail
 
-/** Calls that should have had this many errors have none by chance about once in a thousand times. */
-const missingErrors = 7
+/** Calls that should have had this many errors hardly ever have none by chance. */
+const missingErrors = 12
 
 /**
  * Returns the step in which the latest series of errors has begun. Only enough calls without an error end a series. A

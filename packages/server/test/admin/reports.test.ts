@@ -188,13 +188,13 @@ it.effect("a series of failures goes on over a step that has none by chance", ()
   Effect.gen(function* () {
     const call = (end: Effect.Effect<void>) =>
       Effect.exit(Tx.transactWith(Effect.andThen(stock.size, end), { label: "find" }))
-    for (const failures of [5, 0, 0, 0, 5, 0, 5]) {
+    for (const failures of [5, 0, 0, 0, 0, 5, 0, 5]) {
       yield* Effect.replicateEffect(call(Effect.die(new Error("bug"))), failures)
       yield* Effect.replicateEffect(call(Effect.void), 10 - failures)
       yield* TestClock.adjust("1 minute")
     }
     const [row] = statsOf(yield* InspectHistory.reader()("hour"), "transaction", () => true).rows
-    assert.deepInclude(row, { errors: 15, errorsSinceMillis: 4 * 60_000 })
+    assert.deepInclude(row, { errors: 15, errorsSinceMillis: 5 * 60_000 })
   }).pipe(Effect.provide(onMemory()))
 )
 
