@@ -185,7 +185,8 @@ const participants = [
   "data/collections/map/indexes/buildThenRestart.ts",
   "data/expiry/{FutureTimes,renewals,scheduleEviction}.ts",
   "effect/internal/TakenTokens.ts",
-  "work/jobs/inbox/InboxProbe.ts"
+  "work/jobs/inbox/InboxProbe.ts",
+  "work/jobs/operations/Leases.ts"
 ]
 
 /** Any process cleans up after any other, also one that has no jobs. So these files know the cells of jobs. */

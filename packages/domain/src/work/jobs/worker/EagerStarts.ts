@@ -16,17 +16,19 @@ import type { Key } from "../../../core/keys/Key.ts"
 import { encodePart } from "../../../core/keys/KeyCodec.ts"
 import * as Sessions from "../../../data/sessions/Sessions.ts"
 import type { StoreShape } from "../../../stm/engine/StoreKey.ts"
-import type { Attempt } from "../../../stm/kernel/Attempt.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import { addEncoded } from "../operations/addJobs.ts"
 import type { JobQueue } from "../operations/JobQueue.ts"
+import { Leases, type ReservedSlot } from "../operations/Leases.ts"
 import type { JobMetadata } from "../stored/JobValue.ts"
 import type { JobLimits } from "../stored/limits/JobLimits.ts"
 import { startMillis } from "../stored/newJob.ts"
 import type { AddOptions } from "../types/AddTypes.ts"
+import type { ActiveJob } from "./ActiveJob.ts"
 import type { JobTaker } from "./JobTaker.ts"
-import { Leases, type Reservation } from "./Leases.ts"
 import type { Rivals } from "./Rivals.ts"
+
+export type Reservation<A> = ReservedSlot<ActiveJob<A>>
 
 interface Worker<A> {
   readonly rivals: Rivals
@@ -73,8 +75,8 @@ export class EagerStarts<A> {
   }
 
   /** Returns the function that adds a job in an attempt, if that has `Leases` and this process has a worker. */
-  adderIn({ engine, transaction }: Attempt): AddEagerly<A> | undefined {
-    const [leases, [worker] = []] = [transaction.find(Leases.is), this.workers.get(engine)]
+  adderIn(attempt: TxView): AddEagerly<A> | undefined {
+    const [leases, [worker] = []] = [Leases.of(attempt), this.workers.get(attempt.store)]
     if (leases === undefined || worker === undefined) return undefined
     const { queue } = this
     return (value, options, handover) =>

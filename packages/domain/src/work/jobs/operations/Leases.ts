@@ -12,25 +12,24 @@ import { asAttempt } from "../../../stm/kernel/Attempt.ts"
 import type { Participant } from "../../../stm/kernel/Participant.ts"
 import type { TxView } from "../../../stm/kernel/TxView.ts"
 import type { JobMetadata } from "../stored/JobValue.ts"
-import type { ActiveJob } from "./ActiveJob.ts"
 
 /** A slot that an idle worker keeps free for one transaction. Exactly one of its methods must be called. */
-export interface Reservation<A> {
+export interface ReservedSlot<Job> {
   readonly session: Sessions.Session
   /** The worker's cell among the idle workers. */
   readonly idleKey: Key
   /** Whether other slots are in use. */
   readonly isBusy: boolean
   /** Starts the handler. Calls `onEnd` when that has ended or lost its lease, or if the worker has given the job back. */
-  readonly start: (job: ActiveJob<A>, onEnd: () => void) => void
+  readonly start: (job: Job, onEnd: () => void) => void
   /** Frees the slot. Requeues `job` if the transaction has leased it in spite of its `exit`. */
-  readonly cancel: (exit: Exit.Exit<unknown, unknown>, job: ActiveJob<A> | undefined) => void
+  readonly cancel: (exit: Exit.Exit<unknown, unknown>, job: Job | undefined) => void
 }
 
-interface Lease<A> {
-  readonly slot: Reservation<A>
+interface Lease<Job> {
+  readonly slot: ReservedSlot<Job>
   /** Set once an attempt has leased the job. */
-  job?: ActiveJob<A>
+  job?: Job
   /** Set once that attempt has committed. */
   onEnd?: () => void
 }
@@ -45,12 +44,16 @@ export class Leases implements Participant {
   private readonly firstWaiting = new Map<string, number>()
   private readonly lastLeased = new Map<string, number>()
 
+  static of(tx: TxView): Leases | undefined {
+    return asAttempt(tx).transaction.find(Leases.is)
+  }
+
   beforeBody(): undefined {
     this.lastLeased.clear()
   }
 
   /** Returns the slot of a job. All attempts share it. */
-  reserve<A>(job: Key, reserve: () => Reservation<A> | undefined): Lease<A> | undefined {
+  reserve<Job>(job: Key, reserve: () => ReservedSlot<Job> | undefined): Lease<Job> | undefined {
     const slot = this.byJob.has(job) ? undefined : reserve()
     if (slot !== undefined) this.byJob.set(job, { slot })
     return this.byJob.get(job)
@@ -63,7 +66,7 @@ export class Leases implements Participant {
 
   /** Restarts the transaction if a new job must wait, and a less urgent one has got a slot. */
   static noteJob(tx: TxView, queue: string, { priority, state }: JobMetadata): void {
-    const leases = asAttempt(tx).transaction.find(Leases.is)
+    const leases = Leases.of(tx)
     if (leases === undefined) return
     const lastLeased = leases.lastLeased.get(queue) ?? -Infinity
     if (state === "active") leases.lastLeased.set(queue, Math.max(lastLeased, priority))
