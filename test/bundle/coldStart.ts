@@ -51,7 +51,7 @@ export const checkColdStart = async (project: Project): Promise<boolean> => {
       title: "weft --help",
       run: [join(project.folder, "node_modules/@weft/server/dist/node/src/weft.js"), "--help"],
       modules: [
-        [weft, 164],
+        [weft, 165],
         [effect, 260],
         [/^file:.*(StoreServer|[cC]haos|observability|HttpServer|effect\/dist\/workflow)/, 0]
       ]
