@@ -115,7 +115,7 @@ const ids: Suite = (start) => {
     await find(id)
     await see("No other waiting job matches")
     await photographer(tab)("job-by-id")
-    await tab.getByRole("cell", { name: "delayed" }).click()
+    await tab.getByRole("row", { name: /delayed$/, disabled: false }).click()
     await tab.getByRole("dialog").getByText("bao@example.org").first().waitFor()
   })
 
