@@ -29,7 +29,7 @@ const rows: Suite = (start) => {
     const add = [mails.add("child", { id: "1" }), digests.add("parent", { id: "1", children: [mails.ref("1")] })]
     await service.runPromise(Tx.transact(Effect.all(add)))
     await visit("jobs?queue=digests&job=1")
-    await tab.getByRole("cell", { name: "child", exact: true }).click()
+    await tab.getByRole("row", { disabled: false }).getByRole("cell", { name: "child", exact: true }).click()
     await see("mails: job 1")
     await press("Remove")
     expect(await question(tab)).toBe("Remove the job “1” of mails permanently?\nValue: “child”")

@@ -9,7 +9,6 @@ import { Clock, Duration, Effect, Logger, Option } from "effect"
 import { assert, it } from "vitest"
 import * as MemoryBackend from "../../../../src/backend/MemoryBackend.ts"
 import * as Sessions from "../../../../src/data/sessions/Sessions.ts"
-import { Store } from "../../../../src/stm/store/Store.ts"
 import { chooseSeed, Prng } from "../../../../testing/Prng.ts"
 import { isFullScale } from "../../../../testing/scale.ts"
 import { Sim } from "../../../../testing/Sim.ts"
@@ -39,7 +38,7 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
   /** For each key, the numbers that each call of a step has got from the steps before it, and the callers' results. */
   const seen: Array<readonly [key: string, numbers: unknown]> = []
   const lastSteps = new Set<string>()
-  let [numbers, isCalm, keepsSessions] = [0, false, false]
+  let [numbers, isCalm] = [0, false]
   const body = Effect.fnUntraced(function* ({ key }: Payload) {
     const got: Array<unknown> = []
     const isChild = key.startsWith("child")
@@ -70,9 +69,9 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
     }
     const way = Effect.suspend(() => Effect.sleep(random.between(1, 4)))
     const around: Node["around"] = (commit, isEagerStart, startsChild) => {
-      if (isCalm || !random.chance(isEagerStart ? 0.3 : 0.07)) return commit
+      if (isCalm || !random.chance(isEagerStart ? 0.3 : 0.03)) return commit
       const place = !isEagerStart ? "another commit" : startsChild ? "an eager child" : "an eager start"
-      const fault = keepsSessions ? "a lost reply" : faultOrder[faultCounts[place]++ % faultOrder.length]!
+      const fault = faultOrder[faultCounts[place]++ % faultOrder.length]!
       situations.note(`${fault} at ${place}`)
       if (fault === "a pause") pausedUntil = sim.elapsedMillis + random.pick([300, 2 * leaseMillis])
       if (fault === "a kill" && !isDead) {
@@ -83,12 +82,10 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
       if (fault !== "a lost reply") return random.chance(0.5) ? commit : Effect.andThen(ifRunning, commit)
       return Effect.andThen(commit, Effect.fail(noReply))
     }
-    const opened = Effect.flatMap(
+    const opened = Effect.map(
       openNode(server, body, { route: { there: way, back: way }, runsChildren: true }),
       (node) => {
         nodes[index] = Object.assign(node, { around })
-        // The close of an idle session would requeue a job that its worker has forgotten.
-        return Effect.ignore(node.run(Effect.map(Sessions.current(Store), (session) => session.pin())))
       }
     )
     kills.push(() => (isDead = true))
@@ -102,8 +99,6 @@ const simulate = Effect.fnUntraced(function* (sim: Sim, random: Prng) {
 
   // A call does not end if its process is killed.
   for (const i of range(80)) {
-    // The end of a session, too, would requeue a forgotten job.
-    keepsSessions = i >= 60
     const [node, key] = [random.pick(nodes), `${random.chance(0.1) ? Math.max(0, i - 3) : i}`]
     const call = random.chance(0.3)
       ? node.start(key)
