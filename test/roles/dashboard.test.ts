@@ -29,7 +29,7 @@ const given = {
 
 const payloadFor = ({ payloadSchema }: Rpc.AnyWithProps) => {
   const { fields } = payloadSchema as Schema.Top & { readonly fields?: Schema.Struct.Fields }
-  return fields && payloadOf(fields, given, ['"a"', 1, "remove", "pause", "waiting", "ready", "hour"])
+  return fields && payloadOf(fields, given, ['"a"', 1, "remove", "pause", "waiting", "ready", "hour", {}])
 }
 
 const withTokens = roles.filter(({ isEndUser }) => !isEndUser)

@@ -101,9 +101,10 @@ const raw: Rows = {
 const dashboard: Rows = {
   Admin: {
     nothing: "status stats collections locks clients progress",
-    read: "jobs job schedules executions execution searchEntries rows row entry subscriptions",
+    read: `jobs job schedules executions execution searchEntries rows row entry subscriptions countJobs countOfKey
+      countLetters countBackoffs`,
     write: `changeJobs changeJob changeQueue changeExecution resumeFailed releaseExecution releaseStalled interruptKey
-      change retryDelayed edit`,
+      change changeLetters retryDelayed edit skipMessage`,
     administrator: "hotKeys endSession history overview"
   }
 }
