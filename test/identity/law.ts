@@ -1,6 +1,6 @@
 /**
- * Tests that a replaced store is detected, as the table in docs/operations/backups.md says. Each process and client
- * gets a sign (an error or a warning), unless the replacement has every commit that this process or client has seen.
+ * Tests that a replaced store is detected, as the table in docs/internals/GUARANTEES-STORES.md says. Each process and
+ * client gets a sign (an error or a warning), unless the replacement has every commit that it has seen.
  */
 import { it } from "@effect/vitest"
 import { ConfigProvider, Context, Effect, Fiber, Layer, Logger, type Scope, Stream } from "effect"
