@@ -16,6 +16,7 @@ import { render, type SearchResult } from "./SearchResult.ts"
 import type { Machine } from "./cacheFile.ts"
 import * as Concordance from "./Concordance.ts"
 import { clusterStores } from "./Cluster.ts"
+import { contend } from "./contention.ts"
 import { digest, recount } from "./digest.ts"
 import { flags, type Flags, LINES_SHOWN } from "./flags.ts"
 import { LEASE } from "./Batches.ts"
@@ -108,6 +109,7 @@ interface Asked extends Omit<Flags, "limit" | "seed"> {
 const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: Environment) {
   const { isTour, json, kill, limit, nodes, rename, search, seed, store, texts, workers } = asked
   if (asked.dashboard) yield* Layer.build(dashboard)
+  if (isTour && !json) yield* showContention(asked)
   const processes = asked.processes > 1 || kill ? asked.processes : 0
   const run = new Run({
     ...texts,
@@ -154,6 +156,12 @@ const onStore = Effect.fn("Cli.onStore")(function* (asked: Asked, environment: E
   if (expected !== undefined) yield* Console.log("       matches the one computed from the files, without Weft")
   if (search.length === 0 && environment.isInteractive) yield* prompt(limit)
 }, Effect.scoped)
+
+const showContention = Effect.fnUntraced(function* ({ processes, store, texts }: Asked) {
+  yield* Console.log(Tour.contentionStep(processes))
+  yield* contend(store, processes, texts, (round) => Console.log(Tour.roundLine(round)))
+  yield* Console.log(`${Tour.contentionOutcome}\n${Tour.crashStep(processes)}`)
+})
 
 /** Only the tour needs the server, which takes a while to load. */
 const showTypedClient = Effect.fnUntraced(function* (words: ReadonlyArray<string>, limit: number) {
@@ -255,7 +263,7 @@ const handle = (defaults: Defaults, environment: Environment) =>
       others.length === 0 ? undefined : new Fleet({ root: texts.root, fibers: asked.workers, leaseMillis }, others, 0)
     const seed = Option.isSome(asked.seed) ? asked.seed.value : yield* Random.nextIntBetween(0, 1_000_000)
     const where = `index in ${Backends.withoutPassword(store)}${isScenario ? `, seed ${seed}` : ""}`
-    if (!asked.json) yield* isTour ? Console.log(Tour.opening(asked.processes)) : Console.error(where)
+    if (!asked.json && !isTour) yield* Console.error(where)
     // The URL selects the backend. Everything else is the same for all stores.
     const program = Effect.provide(
       onStore({ ...asked, isTour, limit, texts, store, seed, nodes }, environment),

@@ -42,21 +42,21 @@ export const bar = (share: number, width: number): string => {
   return full.padEnd(width, "░")
 }
 
-/** Kills and renames, if there were any. */
-const events = ({ kills, renames, takenOver }: Progress): ReadonlyArray<string> => [
+/** Conflicts, kills and renames, if there were any. */
+const events = ({ conflicts, kills, renames, takenOver }: Progress): ReadonlyArray<string> => [
+  conflicts > 0 ? plural(conflicts, "conflict") : "",
   kills > 0 ? plural(kills, "kill") : "",
   takenOver > 0 ? `${integer(takenOver)} taken over` : "",
   renames > 0 ? plural(renames, "rename") : ""
 ]
 
 export const line = (progress: Progress): string => {
-  const { commits, conflicts, filesDone, filesTotal, words } = progress
+  const { commits, filesDone, filesTotal, words } = progress
   const share = filesTotal === 0 ? 1 : filesDone / filesTotal
   return [
     `${bar(share, BAR_WIDTH)} ${integer(filesDone)}/${integer(filesTotal)} files`,
     `${integer(words)} words`,
     plural(commits, "commit"),
-    plural(conflicts, "conflict"),
     ...events(progress)
   ]
     .filter((part) => part !== "")
@@ -76,7 +76,7 @@ const memberLine = ({ dead, files, pid, state, tally, words }: Member & Work, al
   [
     `  ${marks[state]} ${String(pid).padStart(7)} ${bar(all === 0 ? 0 : files / all, MEMBER_BAR_WIDTH)}`,
     `${integer(files).padStart(5)} files  ${integer(words).padStart(9)} words`,
-    `${integer(tally.commits).padStart(6)} commits  ${integer(tally.conflicts).padStart(4)} conflicts`,
+    `${integer(tally.commits).padStart(6)} commits`,
     ...(dead.length > 0 ? [`† ${dead.length}`] : []),
     ...(state === "working" ? [tally.at] : [])
   ].join("  ")

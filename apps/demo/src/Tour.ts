@@ -1,6 +1,7 @@
-/** What `npm start` does without options: the settings of its three steps, and the text that explains them. Pure. */
+/** What `npm start` does without options: the settings of its four steps, and the text that explains them. Pure. */
 import { type SearchResult, render } from "./SearchResult.ts"
-import { integer, plural, type Progress } from "./Progress.ts"
+import type { Round } from "./contention.ts"
+import { bar, integer, plural, type Progress } from "./Progress.ts"
 
 export const PROCESSES = 3
 
@@ -17,25 +18,50 @@ export const SECOND_STORE = "inproc"
 
 const heading = (title: string, file: string): string => `── ${`${title} `.padEnd(45, "─")} apps/demo/src/${file}`
 
-export const opening = (processes: number): string =>
+export const contentionStep = (processes: number): string =>
   [
     "Weft gives many processes one set of typed data, and transactions on it.",
     "",
-    heading("1. Transactions that retry on a Schedule", "Worker.ts"),
-    `${processes} processes build a search index of Effect's guides and sources, in one file.`,
-    "One of them gets `kill -9` in the middle. When two conflict, the loser retries on",
-    `  Schedule.jittered(Schedule.spaced("2 millis"))`,
+    heading("1. Transactions that retry on a Schedule", "WordCount.ts"),
+    `${processes} processes count the words in Effect's guides and sources. Each transaction reads a`,
+    "shared total, counts one file, and writes the new total. If two overlap, they conflict,",
+    "and a Schedule decides when the loser tries again. The same work, with three Schedules:",
+    ""
+  ].join("\n")
+
+/** The bar shows the share of all attempts that conflicted. */
+export const roundLine = ({ code, committed, conflicts, gaveUp }: Round): string =>
+  [
+    `  ${code.padEnd(29)}`,
+    bar(conflicts / (conflicts + committed), 16),
+    plural(conflicts, "conflict").padStart(13),
+    `${integer(committed)} committed${gaveUp === 0 ? "" : `, ${integer(gaveUp)} gave up`}`
+  ].join("  ")
+
+/** Print it only after the totals have been checked. */
+export const contentionOutcome = [
+  "",
+  "The first retries at once. The second waits, which leaves the total to the others.",
+  "The third never retries: the loser gets the typed error RetriesExhausted, and writes nothing.",
+  "  ✓ no lost update   each total has exactly the words of the files that committed",
+  ""
+].join("\n")
+
+export const crashStep = (processes: number): string =>
+  [
+    heading("2. Work that survives a crash", "Worker.ts"),
+    `${processes} processes build a search index of the same texts, in one file.`,
+    "One of them gets `kill -9` in the middle.",
     ""
   ].join("\n")
 
 /** Call it only after the index has been compared with the recount. */
 export const outcome = (
-  { conflicts, takenOver }: Progress,
+  { takenOver }: Progress,
   index: { readonly files: number; readonly postings: number; readonly words: number }
 ): string =>
   [
     "",
-    `The workers retried after ${plural(conflicts, "conflict")}.`,
     takenOver === 0
       ? "The killed process had no work at that moment."
       : `The lease of the killed process expired after ${LEASE_MILLIS / 1000} s. The others took over ${takenOver === 1 ? "1 batch" : `${takenOver} batches`}.`,
@@ -47,7 +73,7 @@ export const outcome = (
 
 export const searchStep = (url: string, results: ReadonlyArray<SearchResult>, limit: number): string =>
   [
-    heading("2. A typed client", "searchService.ts"),
+    heading("3. A typed client", "searchService.ts"),
     `A server offers the search at ${url}. Its client comes from the Schemas:`,
     ...results.map((result) => `  client.search({ word: "${result.word}", limit: ${limit} })\n\n${render(result)}\n`)
   ].join("\n")
@@ -56,7 +82,7 @@ const layerOf = (store: string): string => `Layer.provideMerge(Backends.layer(${
 
 export const secondStoreStep = (firstStore: string): string =>
   [
-    heading("3. The store is a Layer", "stores.ts"),
+    heading("4. The store is a Layer", "stores.ts"),
     "The same workers build the index again, as fibers of this process. One line changes:",
     `  - ${layerOf(firstStore)}`,
     `  + ${layerOf(SECOND_STORE)}`,

@@ -5,7 +5,6 @@
  */
 import * as Effect from "effect/Effect"
 import * as Schedule from "effect/Schedule"
-import * as RetryPolicy from "@weft/domain/RetryPolicy"
 import { Store } from "@weft/domain/Store"
 import * as Tx from "@weft/domain/Tx"
 import { any, type Leased } from "@weft/tuplespace/TupleSpace"
@@ -26,9 +25,6 @@ export interface Tally {
 }
 
 export const nothingYet: Tally = { commits: 0, conflicts: 0, batches: 0, at: "" }
-
-/** Workers conflict when they reach for the same batch or lock. The one that loses tries again by this schedule. */
-const retry = Schedule.jittered(Schedule.spaced("2 millis"))
 
 /** The worker fibers of this process, and their figures. */
 export class Workers {
@@ -52,12 +48,10 @@ export class Workers {
 
   /** Works until it is interrupted. A worker that loses its lease continues with the next batch. */
   forever(fibers: number) {
-    return space
-      .worker(["hand", this.run, any], ([, , paths], lease) => Effect.scoped(this.batch(paths, lease)), {
-        concurrency: fibers,
-        grace: 0
-      })
-      .pipe(Effect.provide(RetryPolicy.layer(retry)))
+    return space.worker(["hand", this.run, any], ([, , paths], lease) => Effect.scoped(this.batch(paths, lease)), {
+      concurrency: fibers,
+      grace: 0
+    })
   }
 
   private readonly batch = Effect.fnUntraced(

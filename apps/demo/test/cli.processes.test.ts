@@ -28,7 +28,7 @@ const start = (...args: ReadonlyArray<string>) =>
 const TIMEOUT = 300_000
 
 describe("npm start", { timeout: TIMEOUT }, () => {
-  it("without options, kills a process, searches through a client, builds the index on a second store, and ends", () => {
+  it("without options, retries conflicts, kills a process, searches through a client, uses a second store, and ends", () => {
     const { status, stderr, stdout } = start()
     assert.strictEqual(status, 0, stderr)
     assert.match(stderr, /(\d+)\/\1 files .* 1 kill/)
@@ -37,12 +37,26 @@ describe("npm start", { timeout: TIMEOUT }, () => {
     assert.isTrue(existsSync(/npx weft serve "file:(.*)"/.exec(stdout)![1]!))
     assert.match(stdout, /weft:\/\/127.0.0.1:\d+.*\n {2}client.search/)
     assert.match(stdout, /\+ .*"inproc"[^]*✓ the same index/)
-    const worker = readFileSync(new URL("../src/Worker.ts", import.meta.url), "utf8")
-    assert.include(worker, `const retry = ${/Schedule\..*/.exec(stdout)![0]}\n`, "the tour shows the real Schedule")
+
+    const source = readFileSync(new URL("../src/WordCount.ts", import.meta.url), "utf8")
+    const files = Number(/(\d+)\/\1 files/.exec(stderr)![1])
+    const rounds = [...stdout.matchAll(/^ {2}(Schedule\..*?) +[█-▏░]+ +([\d,]+) conflicts? {2}(.*)$/gm)]
+    assert.lengthOf(rounds, 3)
+    for (const [, code, digits, result] of rounds) {
+      assert.include(source, `retry: ${code} }`, "the tour shows the real Schedule")
+      const conflicts = Number(digits!.replaceAll(",", ""))
+      assert.isAbove(conflicts, 0, code)
+      const neverRetries = code === "Schedule.recurs(0)"
+      assert.strictEqual(
+        result,
+        neverRetries ? `${files - conflicts} committed, ${conflicts} gave up` : `${files} committed`
+      )
+    }
+    assert.include(stdout, "✓ no lost update")
 
     // On a busy machine, stderr also has warnings, and these may count commits, too.
     const progress = stderr.split("\n").filter((line) => / files .* words /.test(line))
-    for (const column of ["file", "word", "commit", "conflict"]) {
+    for (const column of ["file", "word", "commit"]) {
       const cells = progress.join("\n").matchAll(new RegExp(`([\\d,]+) ${column}s?\\b`, "g"))
       const [all, a, b, c, onSecondStore] = Array.from(cells, ([, digits]) => Number(digits!.replaceAll(",", "")))
       assert.strictEqual(a! + b! + c!, all, `the ${column}s of the processes add up`)

@@ -3,6 +3,7 @@ import { assert, describe, it } from "@effect/vitest"
 import { excerpt, render, MAX_SHOWN_LENGTH } from "../src/SearchResult.ts"
 import { bar, line, view, type Progress } from "../src/Progress.ts"
 import { Lines } from "../src/terminal.ts"
+import { roundLine } from "../src/Tour.ts"
 import { nothingYet } from "../src/Worker.ts"
 
 const none: Progress = {
@@ -33,7 +34,16 @@ describe("progress", () => {
 
   it("shows a full bar if there is nothing to do", () => {
     const text = line(none)
-    assert.strictEqual(text, `${"█".repeat(24)} 0/0 files  0 words  0 commits  0 conflicts`)
+    assert.strictEqual(text, `${"█".repeat(24)} 0/0 files  0 words  0 commits`)
+  })
+})
+
+describe("a round of the tour", () => {
+  it("draws the share of the attempts that conflicted, and names those that gave up", () => {
+    const shown = (gaveUp: number) =>
+      roundLine({ code: "code", committed: 30, conflicts: 10, gaveUp }).replaceAll(/ +/g, " ")
+    assert.strictEqual(shown(0), ` code ${"█".repeat(4)}${"░".repeat(12)} 10 conflicts 30 committed`)
+    assert.match(shown(10), /30 committed, 10 gave up$/)
   })
 })
 
@@ -49,12 +59,9 @@ describe("processes", () => {
         { pid: 42, state: "starting", tally: nothingYet, files: 1, words: 0, dead: [] }
       ]
     })
-    assert.match(head!, /0 conflicts {2}1 kill {2}2 taken over$/)
-    assert.strictEqual(
-      first,
-      "  ▶      41 ██████░░      3 files      1,200 words       9 commits     1 conflicts  † 1  src/a.ts"
-    )
-    assert.strictEqual(second, "  …      42 ██░░░░░░      1 files          0 words       0 commits     0 conflicts")
+    assert.match(head!, /0 commits {2}1 kill {2}2 taken over$/)
+    assert.strictEqual(first, "  ▶      41 ██████░░      3 files      1,200 words       9 commits  † 1  src/a.ts")
+    assert.strictEqual(second, "  …      42 ██░░░░░░      1 files          0 words       0 commits")
     assert.deepStrictEqual(rest, [])
   })
 })
