@@ -59,8 +59,8 @@ export const cheap = {
 export const projectsOfCi = ["quick", ...slowProjectsOfCi, cheap.name]
 
 /**
- * Long files of CI's projects that a plain `.ci/run` leaves out, to stay in its time limit. It keeps the broadest
- * test of each subject, such as `test/swarm` and the histories of leases, workflows and typed clients.
+ * Long files of CI's projects that a plain `.ci/run` leaves out, to stay in its time limit. It keeps a broad
+ * test of each subject, such as the recorded formats and the histories of transactions, jobs, workflows and typed clients.
  */
 export const leftToAll = [
   "apps/demo/test/build.simulation.test.ts",
@@ -72,6 +72,8 @@ export const leftToAll = [
   "packages/domain/test/admin/rollouts/rollouts.simulation.test.ts",
   "packages/domain/test/data/collections/models.test.ts",
   "packages/domain/test/data/collections/schemaKinds.test.ts",
+  "packages/domain/test/data/schema/schemaHistories.simulation.test.ts",
+  "packages/domain/test/partitions/backups.simulation.test.ts",
   "packages/domain/test/stm/contendedTakes.simulation.test.ts",
   "packages/domain/test/stm/hotKeyLatency.simulation.test.ts",
   "packages/domain/test/stm/readerLaws.simulation.test.ts",
@@ -89,6 +91,7 @@ export const leftToAll = [
   "packages/server/test/cli/loadFiles.test.ts",
   "packages/server/test/cli/query.test.ts",
   "packages/server/test/cli/queryOlderSchemas.test.ts",
+  "packages/server/test/client/simulation/leases/remoteLeases.simulation.test.ts",
   "packages/server/test/collections/batches/sameAsAlone.simulation.test.ts",
   "packages/server/test/collections/leases.test.ts",
   "packages/server/test/protocol/declarations.simulation.test.ts",
@@ -102,6 +105,8 @@ export const leftToAll = [
   "test/leases/competition/deliveries.simulation.test.ts",
   "test/leases/competition/jobOptions.simulation.test.ts",
   "test/leases/exchanges.simulation.test.ts",
+  "test/leases/law.simulation.test.ts",
+  "test/leases/prefetch/law.simulation.test.ts",
   "test/leases/prefetch/rest.simulation.test.ts",
   "test/leases/reservations.simulation.test.ts",
   "test/leases/retries.simulation.test.ts",
@@ -111,11 +116,15 @@ export const leftToAll = [
   "test/outages/law.simulation.test.ts",
   "test/ownWrites/law.simulation.test.ts",
   "test/recovery/law.simulation.test.ts",
+  "test/releases/file.integration.test.ts",
+  "test/releases/servers.integration.test.ts",
   "test/reruns/law.simulation.test.ts",
   "test/scripts/allocations.integration.test.ts",
   "test/servers/costs.simulation.test.ts",
+  "test/swarm/swarm.simulation.test.ts",
   "test/tenants/tenantStores.integration.test.ts",
   "test/topics/fencing.test.ts",
+  "test/topics/retries.simulation.test.ts",
   "test/topics/worker.simulation.test.ts",
   "test/year/year.simulation.test.ts"
 ]

@@ -49,7 +49,7 @@ const features = {
   error: ["TransactionTimeout", "RetriesExhausted", "TimeoutError"]
 }
 
-it("all data operations of several processes are strictly serializable", async ({ signal }) => {
+it("all data operations of several processes are strictly serializable", { timeout: 1_800_000 }, async ({ signal }) => {
   const situations = new Situations([
     ...Object.entries(features).flatMap(([group, names]) => names.map((name) => `${group} ${name}`)),
     ...["other", "shared"].flatMap((keys) =>
