@@ -109,7 +109,10 @@ const hasSelection = (): boolean => getSelection()?.isCollapsed === false
 
 /** A click anywhere in a row follows its link, unless it selects text, or hits a control or a question of that row. */
 const followRow = (to: string) => (event: MouseEvent) => {
-  const isControl = event.target instanceof Element && event.target.closest("tr :is(a, button, dialog)") !== null
+  // An answer removes its question from the page before the click arrives here. The path of the event still has it.
+  const path = event.composedPath()
+  const inRow = path.slice(0, path.indexOf(event.currentTarget!))
+  const isControl = inRow.some((each) => each instanceof Element && each.matches("a, button, dialog"))
   if (!isControl && !hasSelection()) go(to)
 }
 
