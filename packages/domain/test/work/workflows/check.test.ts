@@ -1,6 +1,6 @@
 /** Tests `WeftWorkflow.check`. The tests of random deploys compare its verdicts with what then happens. */
 import { assert } from "@effect/vitest"
-import { Effect, Layer, Schema } from "effect"
+import { Deferred, Effect, Layer, Schema } from "effect"
 import { Activity, DurableDeferred, Workflow } from "effect/workflow"
 import * as DCounter from "../../../src/data/collections/DCounter.ts"
 import * as Tx from "../../../src/stm/Tx.ts"
@@ -83,6 +83,18 @@ const cases: Record<string, (tools: Tools) => Case> = {
     /first runs the step "b"/
   ],
   "a promise that hangs": () => [go, inOrder(promiseOf(60_000), go), "unknown", /promise/],
+  "a wait in memory before the steps, as for a slow read": ({ does }) => [
+    inOrder(does("a"), go),
+    inOrder(Deferred.await(Deferred.makeUnsafe<void>()), does("a"), go),
+    "unknown",
+    /waits outside a step/
+  ],
+  "a removal beside a wait in memory that the signal may end": ({ does }) => [
+    inOrder(does("a"), go),
+    inParallel(Deferred.await(Deferred.makeUnsafe<void>()), go),
+    "mayStall",
+    /passed over the step "a"/
+  ],
   "a new signal to another execution": () => {
     const Done = DurableDeferred.make("done")
     const token = new DurableDeferred.TokenParsed({ workflowName: "Other", executionId: "1", deferredName: "done" })

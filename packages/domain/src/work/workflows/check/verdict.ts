@@ -48,8 +48,12 @@ const ofStall = (run: WorkflowRun, stall: Stall, wait?: Wait): Judgement => ({
 const ofPause = (run: WorkflowRun): Judgement => {
   const { coroutines, journal, unclaimed } = run
   const waits = [...run.waits.values()]
-  if (coroutines.absent().some((it) => it.isAwaited && wakesByItself(it)))
-    return unknown("a promise outside a step has not settled in time", "Put that promise into a step")
+  // Without any step, sleep or signal to wait for, a blocked function can only be waiting for something outside.
+  if (coroutines.absent().some((it) => it.isAwaited && (wakesByItself(it) || waits.length === 0)))
+    return unknown(
+      "it waits outside a step, as for a promise or a read, and that has not ended in time",
+      "Put that wait into a step, or check again when the store is less busy"
+    )
   const [passed] = [undefined, ...waits].flatMap((wait) => unclaimed.passedOver(wait?.coroutine))
   // A plain step may have nested work, and the code behind an added step may come to the rest. So may the code behind a
   // short sleep that begins anew, because its worker has stopped before it stored that sleep.
