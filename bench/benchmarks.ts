@@ -177,7 +177,7 @@ export const benchmarks: Readonly<Record<string, Benchmark>> = {
     load: async () => (await import("./raft/raft.ts")).throughput
   },
   "raft-durable": {
-    title: "commands of a replicated map on disks, beside etcd",
+    title: "writes to three servers with their logs on the disk, beside etcd",
     needs: [etcd],
     load: async () => (await import("./raft/raft.ts")).onDisk
   },

@@ -1,17 +1,16 @@
 /**
  * Measures each kind of collection at its usual size and at ten times that: on a store, through a typed client and in
- * the CLI. Prints the ratios of the CPU times. [The results](results/growth.md) explain the method.
+ * the CLI. Prints the ratios of the CPU times. growth/README.md explains the method.
  *
  * ```sh
  * node bench/growth.ts                         # all, on a file
- * node bench/growth.ts --write                 # the same, and replaces the table of the results
  * node bench/growth.ts queue "dead jobs"       # the subjects whose names match one of these patterns
  * node bench/growth.ts map --way CLI --scale 10 --times
  * node bench/growth.ts --store 'redis://127.0.0.1?namespace=NAME'   # each store replaces NAME, and is not removed
  * ```
  */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs"
-import { availableParallelism, cpus, loadavg, tmpdir } from "node:os"
+import { mkdtempSync, rmSync } from "node:fs"
+import { tmpdir } from "node:os"
 import { basename, join } from "node:path"
 import { parseArgs } from "node:util"
 import { Array, Context, Effect, Layer, References, Scope } from "effect"
@@ -35,16 +34,13 @@ const { positionals, values: options } = parseArgs({
     way: { type: "string", multiple: true, default: [...allWays] },
     scale: { type: "string", default: "1" },
     runs: { type: "string", default: "5" },
-    times: { type: "boolean", default: false },
-    write: { type: "boolean", default: false }
+    times: { type: "boolean", default: false }
   }
 })
 const ways = allWays.filter((way) => options.way.includes(way))
 const subjects = table.filter(({ name }) => positionals.length === 0 || positionals.some((each) => name.match(each)))
 if (ways.length === 0) throw new Error(`--way is one of ${allWays.join(", ")}`)
 if (subjects.length === 0) throw new Error(`The subjects are: ${table.map(({ name }) => name).join("; ")}`)
-if (options.write && (subjects.length < table.length || ways.length < allWays.length))
-  throw new Error("--write replaces the whole table, so it takes no patterns and no --way")
 
 /** The highest ratios that meet the goal. */
 const goals = { call: 3, job: 15 }
@@ -148,24 +144,8 @@ const cellOf = (result: Result): string => {
   return (missesGoal(result) ? `**${ratio}**` : ratio) + times
 }
 
-const writeResults = (lines: ReadonlyArray<string>): void => {
-  const page = join(import.meta.dirname, "results/growth.md")
-  const [method] = readFileSync(page, "utf8").split("## Results")
-  const [day, node] = [new Date().toISOString().slice(0, 10), process.versions.node.split(".")[0]]
-  const machine = `${availableParallelism()} cores of an ${cpus()[0]!.model.trim()}, at a load of ${loadavg()[2]!.toFixed(1)}`
-  writeFileSync(
-    page,
-    `${method}## Results\n\nMeasured on ${day} with Node ${node}, on ${machine}.\n\n${lines.join("\n")}\n`
-  )
-}
-
 const program = Effect.gen(function* () {
-  const lines: Array<string> = []
-  const print = (line: string) => {
-    lines.push(line)
-    console.log(line)
-  }
-  print("| subject | usual size | way | single calls | whole jobs |\n| --- | --- | --- | --- | --- |")
+  console.log("| subject | usual size | way | single calls | whole jobs |\n| --- | --- | --- | --- | --- |")
   for (const subject of subjects)
     for (const way of ways.filter((way) => way !== "client" || subject.api !== undefined)) {
       const results = yield* measureUntilSure(subject, way)
@@ -173,9 +153,8 @@ const program = Effect.gen(function* () {
         results.flatMap((result) => (result.kind === kind ? cellOf(result) : [])).join(", ")
       )
       const size = Math.round(subject.size * Number(options.scale)).toLocaleString("en")
-      if (cells.join("") !== "") print(`| ${[subject.name, size, way, ...cells].join(" | ")} |`)
+      if (cells.join("") !== "") console.log(`| ${[subject.name, size, way, ...cells].join(" | ")} |`)
     }
-  if (options.write) writeResults(lines)
 })
 
 // The cast is right: `open` provides what the steps need. Failed handlers would fill the output with warnings.

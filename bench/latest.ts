@@ -1,13 +1,13 @@
-/** Keeps the newest results of each benchmark in `results/latest.jsonl`, and shows them in the documents. */
+/** Keeps the newest published results in `results/latest.jsonl`, and shows them in the documents. */
 import { readFileSync, writeFileSync } from "node:fs"
 import { join } from "node:path"
-import { benchmarks } from "./benchmarks.ts"
-import { type Figure, goalText, number, ratiosOf, type Result, units } from "./report.ts"
-import { readmeRows, type Row } from "./summary.ts"
+import { root } from "../scripts/files.ts"
+import { chartOf } from "./chart.ts"
+import { published, readmeRows, type Row } from "./published.ts"
+import { type Figure, goalText, number, type Result, times, units } from "./report.ts"
 
 /** `measured` is the day, as in 2026-12-24. */
-type Line = Omit<Result, "verdicts" | "peerDetails"> &
-  Partial<Pick<Result, "peerDetails">> & { readonly measured: string }
+type Line = Omit<Result, "verdicts"> & { readonly measured: string }
 
 const data = join(import.meta.dirname, "results", "latest.jsonl")
 
@@ -17,27 +17,7 @@ export const readLines = (): ReadonlyArray<Line> =>
     .filter((line) => line !== "")
     .map((line) => JSON.parse(line) as Line)
 
-/** If the best run is this many times the worst, the median alone would mislead. */
-const WIDE = 1.2
-
-/** The median of a ratio, or its range if the runs differ much. */
-const summaryOf = (figure: Figure | null | undefined): ReadonlyArray<number> => {
-  if (!figure) return []
-  const { max, median, min } = figure
-  return max > WIDE * min ? [min, max] : [median]
-}
-
-const times = (factor: number): string => `${factor >= 10 ? number(factor) : factor.toPrecision(2)}x`
-
-const ratio = (figure: Figure | null | undefined): string => summaryOf(figure).map(times).join(" to ")
-
-/** Says "2.0x slower" for a speed of 0.5. */
-const inWords = (speeds: ReadonlyArray<number>): string => {
-  const isSlower = speeds.some((speed) => speed < 1)
-  if (isSlower && speeds.some((speed) => speed >= 1)) return speeds.map((speed) => inWords([speed])).join(" to ")
-  const factors = (isSlower ? speeds.map((speed) => 1 / speed).toReversed() : speeds).map(times).join(" to ")
-  return factors === "1.0x" ? "on par" : `${factors} ${isSlower ? "slower" : "faster"}`
-}
+const range = ({ max, min }: Figure): string => `${times(min)} to ${times(max)}`
 
 /** The details that the table shows. `latest.jsonl` has all. */
 const shown = ["attempts", "roundTrips", "messages", "wireBytes", "allocatedBytes", "peakMegabytes"]
@@ -46,16 +26,13 @@ const shown = ["attempts", "roundTrips", "messages", "wireBytes", "allocatedByte
 const countsBeside = ({ attempts, details, peerDetails }: Line): string =>
   shown
     .flatMap((name) => {
-      const [ours, peer] = [name === "attempts" ? attempts : details[name], peerDetails?.[name]]
+      const [ours, peer] = [name === "attempts" ? attempts : details[name], peerDetails[name]]
       return ours && peer ? [`${name} ${number(ours.median)} (${number(peer.median)})`] : []
     })
     .join(", ")
 
-const tableRow = (line: Line): string => {
-  const { benchmark, measured, ours, peer, unit, workload } = line
-  const ratios = ratiosOf(line).map(ratio)
-  return `| ${[benchmark, workload, number(ours.median) + units[unit], peer?.name ?? "", ...ratios, goalText(line), countsBeside(line), measured].join(" | ")} |`
-}
+const tableOf = (heads: ReadonlyArray<string>, rows: ReadonlyArray<ReadonlyArray<string>>): string =>
+  [heads, heads.map(() => "---"), ...rows].map((cells) => `| ${cells.join(" | ")} |`).join("\n")
 
 const find = (lines: ReadonlyArray<Line>, benchmark: string, workload: string): Line | undefined =>
   lines.find((line) => line.benchmark === benchmark && line.workload === workload)
@@ -63,42 +40,76 @@ const find = (lines: ReadonlyArray<Line>, benchmark: string, workload: string): 
 /** The kept result of the same workload. */
 export const lastOf = ({ benchmark, workload }: Result): Line | undefined => find(readLines(), benchmark, workload)
 
-/** Replaces the table between the two comments `speed` of a document. A row without results is left out. */
-export const withSummary = (document: string, rows: ReadonlyArray<Row>, lines: ReadonlyArray<Line>): string => {
-  const filled = rows.flatMap(({ benchmark, text, workloads }) => {
-    const found = workloads.flatMap((workload) => find(lines, benchmark, workload) ?? [])
-    return found.length === workloads.length ? [{ text, found }] : []
-  })
-  const speeds = (found: ReadonlyArray<Line>) => found.map(({ ratioPeer }) => inWords(summaryOf(ratioPeer)))
-  const days = filled.flatMap(({ found }) => found.map(({ measured }) => measured)).sort()
-  const table = `| workload | store | compared with | Weft is |
-| --- | --- | --- | --- |
-${filled.map(({ found, text }) => `| ${[...text, speeds(found).join("; ")].join(" | ")} |`).join("\n")}
-
-Measured ${days[0] === days.at(-1) ? `on ${days[0]}` : `between ${days[0]} and ${days.at(-1)}`}.`
-  return document.replace(/(?<=<!-- speed -->\n\n).*(?=\n\n<!-- speed -->)/s, () => table)
+/** Says when, and with what, these results were measured. */
+const originOf = (lines: ReadonlyArray<Line>): string => {
+  const all = (of: (line: Line) => unknown): string => [...new Set(lines.map(of))].join(" and ")
+  const node = all(({ versions }) => versions["node"])
+  return `Measured on ${all(({ measured }) => measured)}, with Node ${node} on ${all(({ cores }) => cores)} cores.`
 }
 
-/** Replaces the results of these workloads of a benchmark, and drops those that are not among all its `workloads`. */
-export const keep = (name: string, workloads: ReadonlyArray<string>, results: ReadonlyArray<Result>): void => {
-  const measured = new Date().toISOString().slice(0, 10)
-  const old = readLines()
-  const fresh = results.map(({ verdicts: _, ...result }) => ({ ...result, measured }))
-  const lines = Object.keys(benchmarks).flatMap((each) =>
-    each === name
-      ? workloads.flatMap((workload) => find([...fresh, ...old], name, workload) ?? [])
-      : old.filter(({ benchmark }) => benchmark === each)
+/** A row without a result is left out. */
+const withResults = (rows: ReadonlyArray<Row>, lines: ReadonlyArray<Line>) =>
+  rows.flatMap((row) => {
+    const line = find(lines, row.benchmark, row.workload)
+    return line === undefined ? [] : [{ ...row, line, ratio: line.ratioPeer! }]
+  })
+
+/** Replaces the table between the two comments `speed` of a document. */
+export const withSummary = (document: string, rows: ReadonlyArray<Row>, lines: ReadonlyArray<Line>): string => {
+  const filled = withResults(rows, lines)
+  const table = tableOf(
+    ["work", "Weft's store", "peer", "Weft's rate over the peer's"],
+    filled.map(({ peer, ratio, store, work }) => [work, store, peer, times(ratio.median)])
   )
-  writeFileSync(data, lines.map((line) => `${JSON.stringify(line)}\n`).join(""))
-  const text = `# Latest results
+  const summary = `${table}\n\n${originOf(filled.map(({ line }) => line))}`
+  return document.replace(/(?<=<!-- speed -->\n\n).*(?=\n\n<!-- speed -->)/s, () => summary)
+}
 
-After \`npm ci\`, \`npm run bench\` writes this table. The [README](../README.md) says what each benchmark measures. Above 1x, Weft is faster. A speed is the median of three runs, or their range if they differ by over a fifth. Rows come from different runs and machines, so compare only ratios. Benchmarks without a row have not been measured with today's engine. \`latest.jsonl\` has all counts, and the versions.
+const resultsPage = (lines: ReadonlyArray<Line>): string => `# Latest results
 
-| benchmark | workload | Weft | peer | speed over the peer | speed over the limit | goal | counts (the peer's) | measured |
-| --- | --- | --- | --- | --- | --- | --- | --- | --- |
-${lines.map(tableRow).join("\n")}
+\`npm run bench -- all --published\` writes this page, after \`npm ci\`. [Benchmarks](../README.md) says what each one measures. A rate or a ratio is the median of three runs, and the range shows the worst and the best of them. Above 1x, Weft is faster. The counts are for one operation, and \`latest.jsonl\` has more of them.
+
+${originOf(lines)}
+
+${tableOf(
+  ["benchmark", "workload", "Weft", "peer", "Weft's rate over the peer's", "range", "goal", "counts (the peer's)"],
+  lines.map((line) => {
+    const { benchmark, ours, peer, ratioPeer, unit, workload } = line
+    const ratios = [times(ratioPeer!.median), range(ratioPeer!)]
+    return [
+      benchmark,
+      workload,
+      number(ours.median) + units[unit],
+      peer!.name,
+      ...ratios,
+      goalText(line),
+      countsBeside(line)
+    ]
+  })
+)}
 `
-  writeFileSync(join(import.meta.dirname, "results", "README.md"), text)
-  const readme = join(import.meta.dirname, "..", "README.md")
-  writeFileSync(readme, withSummary(readFileSync(readme, "utf8"), readmeRows, lines))
+
+/** Returns the text of each file that shows these results, by its path. */
+export const documentsOf = (lines: ReadonlyArray<Line>): ReadonlyMap<string, string> => {
+  const readme = join(root, "README.md")
+  const bars = withResults(readmeRows, lines).map((row) => ({ ...row, label: `${row.work} (${row.store})` }))
+  return new Map([
+    [data, lines.map((line) => `${JSON.stringify(line)}\n`).join("")],
+    [join(root, "bench", "results", "README.md"), resultsPage(lines)],
+    [readme, withSummary(readFileSync(readme, "utf8"), readmeRows, lines)],
+    [join(root, "docs", "images", "speed.svg"), chartOf(bars)]
+  ])
+}
+
+/** Returns the newest result of each published workload. */
+export const merge = (old: ReadonlyArray<Line>, fresh: ReadonlyArray<Line>): ReadonlyArray<Line> =>
+  published
+    .toSorted((a, b) => a.benchmark.localeCompare(b.benchmark, "en"))
+    .flatMap(({ benchmark, workload }) => find([...fresh, ...old], benchmark, workload) ?? [])
+
+/** Writes the published ones among these results into the documents. */
+export const keep = (results: ReadonlyArray<Result>): void => {
+  const measured = new Date().toISOString().slice(0, 10)
+  const fresh = results.map(({ verdicts: _, ...result }) => ({ ...result, measured }))
+  for (const [path, text] of documentsOf(merge(readLines(), fresh))) writeFileSync(path, text)
 }

@@ -1,5 +1,5 @@
 /**
- * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals] [--readme]`:
+ * `npm run bench -- NAME... [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals] [--published]`:
  * runs benchmarks (`all` runs every one) and prints a table, or one JSON object per line.
  * The exit code is 1 if a result misses its floor or bound. `--list` lists them.
  *
@@ -13,8 +13,8 @@ import { type Benchmark, benchmarks } from "./benchmarks.ts"
 import { installPeers } from "./install.ts"
 import { keep, lastOf } from "./latest.ts"
 import type { Measure, Part, Parts, Subject, Workload } from "./lib.ts"
+import { isPublished } from "./published.ts"
 import { changeLine, collect, passes, table, type Repetition } from "./report.ts"
-import { readmeRows } from "./summary.ts"
 import { withCompileCache } from "./support/children.ts"
 
 /** Time limit for one subject in seconds, including warm-up and preparation. Adding a million jobs takes minutes. */
@@ -27,7 +27,7 @@ const { positionals, values: options } = parseArgs({
   options: {
     workload: { type: "string", multiple: true, default: [""] },
     goals: { type: "boolean", default: false },
-    readme: { type: "boolean", default: false },
+    published: { type: "boolean", default: false },
     json: { type: "boolean", default: false },
     list: { type: "boolean", default: false },
     reps: { type: "string", default: "3" },
@@ -110,7 +110,7 @@ const repeat = async (id: string, chosen: Chosen): Promise<ReadonlyArray<Repetit
 const isChosen = (id: string, { goal, name }: Workload): boolean =>
   options.workload.some((text) => name.includes(text)) &&
   (!options.goals || goal !== undefined) &&
-  (!options.readme || readmeRows.some((row) => row.benchmark === id && row.workloads.includes(name)))
+  (!options.published || isPublished({ benchmark: id, workload: name }))
 
 /** Repetitions are the outer loop, so that a shared subject alternates with all the others. */
 const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): Promise<boolean> => {
@@ -133,12 +133,7 @@ const runBenchmark = async (name: string, workloads: ReadonlyArray<Workload>): P
   for (const result of results)
     console.log(options.json ? JSON.stringify(result) : table(result) + changeLine(result, lastOf(result)))
   if (!options.json) console.log(`  took ${Math.round((performance.now() - start) / 1000)} s`)
-  if (Number(options.scale) === 1 && reps >= MIN_KEPT_REPS)
-    keep(
-      name,
-      workloads.map((each) => each.name),
-      results
-    )
+  if (Number(options.scale) === 1 && reps >= MIN_KEPT_REPS) keep(results)
   return results.every(passes)
 }
 
@@ -147,7 +142,7 @@ process.once("SIGTERM", () => process.exit(1))
 if (options.subject !== undefined) await measureHere(options.subject)
 if (options.list || positionals.length === 0) {
   console.log(
-    `npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals] [--readme]\n${list}`
+    `npm run bench -- NAME... | all [--json] [--reps 3] [--seconds 1] [--scale 1] [--workload TEXT]... [--goals] [--published]\n${list}`
   )
   process.exit(0)
 }
@@ -159,7 +154,7 @@ for (const name of positionals.includes("all") ? Object.keys(benchmarks) : posit
   const workloads = await benchmarkOf(name).load()
   if (workloads.some((workload) => isChosen(name, workload))) loaded.set(name, workloads)
 }
-if (loaded.size === 0) fail("No workload of these benchmarks fits --workload, --goals and --readme.")
+if (loaded.size === 0) fail("No workload of these benchmarks fits --workload, --goals and --published.")
 const lacking = [...loaded.keys()].flatMap((name) =>
   (benchmarkOf(name).needs ?? []).flatMap((needed) => missing(needed) ?? []).map((reason) => `${name}: ${reason}`)
 )

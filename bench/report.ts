@@ -133,12 +133,17 @@ export const collect = (
 
 export const passes = (result: Result): boolean => result.verdicts.every((verdict) => verdict.ok)
 
+const twoDigits = { minimumSignificantDigits: 2, maximumSignificantDigits: 2 }
+
 export const number = (value: number): string =>
   value >= 1000
     ? Math.round(value).toLocaleString("en")
     : value >= 100
       ? value.toFixed(0)
       : value.toFixed(value >= 10 ? 1 : 2)
+
+/** A ratio with two digits, as in 0.50x. */
+export const times = (factor: number): string => `${factor.toLocaleString("en", twoDigits)}x`
 
 const range = (one: Figure): string => `${number(one.median)} (${number(one.min)} to ${number(one.max)})`
 
@@ -155,7 +160,7 @@ const line = (name: string, text: string): string => `    ${name.padEnd(21)} ${t
 type Ratios = Pick<Result, "details" | "ratioLimit" | "ratioPeer">
 
 /** The speed over the peer, and over the limit. A subject that alternates with its rival has them among its details. */
-export const ratiosOf = ({ details, ratioLimit, ratioPeer }: Ratios): ReadonlyArray<Figure | undefined> => [
+const ratiosOf = ({ details, ratioLimit, ratioPeer }: Ratios): ReadonlyArray<Figure | undefined> => [
   ratioPeer ?? details["ofPeer"],
   ratioLimit ?? details["ofCommit"]
 ]

@@ -4,6 +4,7 @@ import { Effect, Layer, Option, Redacted, Schema, Scope } from "effect"
 import { PgBoss } from "pg-boss"
 import { PostgresBackend, PostgresTx } from "@weft/backends"
 import { DJobs, DMap } from "@weft/domain"
+import { until } from "../../packages/backends/test/services/kit.ts"
 import { serveApplication, range } from "../support/callers.ts"
 import { childSettings } from "../support/children.ts"
 import { sqlPool } from "../support/pg.ts"
@@ -14,35 +15,62 @@ import type { Address } from "../support/systems.ts"
 interface Work {
   /** Opens a client, and returns its request. */
   readonly open: (client: number) => Promise<() => Promise<unknown>>
-  /** The number of requests that have taken effect. */
+  readonly startWorker?: (handler: () => void) => Promise<void>
+  /** The number of requests that have taken effect, without the jobs that a worker has completed. */
   readonly stored: () => Promise<number>
 }
+
+const HANDLERS = 128
+const PG_BOSS_DEFAULT_CONNECTIONS = 10
 
 const accounts = DMap.make("accounts", { key: Schema.Int, value: Schema.Int })
 const mails = DJobs.make("mails", { value: Schema.Int })
 const insertVisit = "insert into visits values ($1)"
 
 /** Stores with the same address would share their connections. */
-const storeOf = (client: number) =>
+const storeOf = (client: number | "shared") =>
   settings.system === "Weft on PostgreSQL"
     ? openStore(PostgresBackend.layer({ url: `${postgresUrl(settings.port)}?application_name=client${client}` }))
     : openStoreAt(settings)
 
+let shared: ReturnType<typeof storeOf> | undefined
+
+/** The store of the worker and of the check. */
+const sharedStore = () => (shared ??= storeOf("shared"))
+
 const connect = () => sqlPool(settings.port, 1, "READ COMMITTED")
 
-const numberOf = async (query: string): Promise<number> => Number((await connect().pool.query(query)).rows[0].n)
+const numberOf = async (query: string): Promise<number> => {
+  const { pool } = connect()
+  const { rows } = await pool.query(query)
+  await pool.end()
+  return Number(rows[0].n)
+}
 
 const total = (numbers: ReadonlyArray<number>): number => numbers.reduce((a, b) => a + b)
 
-const jobsInWeft = async () => total(Object.values(await (await storeOf(0)).run(mails.counts)))
-
-const jobsInPgBoss = () => numberOf("select count(*) as n from pgboss.job")
-
-const startPgBoss = async (): Promise<PgBoss> => {
-  const options = { connectionString: postgresUrl(settings.port), max: 1, supervise: false, schedule: false }
+const startPgBoss = async (connections = 1): Promise<PgBoss> => {
+  const options = { connectionString: postgresUrl(settings.port), max: connections, supervise: false, schedule: false }
   const boss = await new PgBoss(options).start()
   await boss.createQueue("mails")
   return boss
+}
+
+const inWeft: Omit<Work, "open"> = {
+  startWorker: async (handler) => {
+    const { run } = await sharedStore()
+    void run(mails.worker(() => Effect.sync(handler), { concurrency: HANDLERS }))
+  },
+  stored: async () => total(Object.values(await (await sharedStore()).run(mails.counts)))
+}
+
+const inPgBoss: Omit<Work, "open"> = {
+  startWorker: async (handler) => {
+    // With its defaults, a worker takes one job in 2 seconds, and would not keep up.
+    const options = { batchSize: HANDLERS, burstWhenBatchFull: true, pollingIntervalSeconds: 0.5 }
+    await (await startPgBoss(PG_BOSS_DEFAULT_CONNECTIONS)).work("mails", options, async (jobs) => jobs.forEach(handler))
+  },
+  stored: () => numberOf("select count(*) as n from pgboss.job where state <> 'completed'")
 }
 
 const updateInWeft: Work = {
@@ -50,7 +78,7 @@ const updateInWeft: Work = {
     const { run } = await storeOf(client)
     return () => run(accounts.modifyAt(client, (n) => Option.some(Option.getOrElse(n, () => 0) + 1)))
   },
-  stored: async () => total(await (await storeOf(0)).run(accounts.values()))
+  stored: async () => total(await (await sharedStore()).run(accounts.values()))
 }
 
 const updateByHand: Work = {
@@ -71,7 +99,7 @@ const jobInWeft: Work = {
     const { run } = await storeOf(client)
     return () => run(mails.add(client))
   },
-  stored: jobsInWeft
+  ...inWeft
 }
 
 const jobInPgBoss: Work = {
@@ -79,18 +107,13 @@ const jobInPgBoss: Work = {
     const boss = await startPgBoss()
     return () => boss.send("mails", { client })
   },
-  stored: jobsInPgBoss
+  ...inPgBoss
 }
-
-let handledJobs = 0
 
 const rowAndJobBySql: Work = {
   open: async (client) => {
-    if (client === 0) {
-      // Whether `add_job` must notify depends on the worker, so one runs beside the clients.
-      const { run } = await storeOf(client)
-      void run(mails.worker(() => Effect.sync(() => void handledJobs++), { concurrency: 128 }))
-    }
+    // The store creates the SQL function.
+    await sharedStore()
     const { transact } = connect()
     return () =>
       transact(async (sql) => {
@@ -99,11 +122,7 @@ const rowAndJobBySql: Work = {
         return true
       })
   },
-  stored: async () => {
-    const { run } = await storeOf(0)
-    await run(Effect.repeat(mails.counts, { until: (counts) => total(Object.values(counts)) === 0 }))
-    return handledJobs
-  }
+  ...inWeft
 }
 
 const rowAndJobByPostgresTx: Work = {
@@ -116,7 +135,7 @@ const rowAndJobByPostgresTx: Work = {
     )
     return () => run(Effect.provide(PostgresTx.transact(body), services))
   },
-  stored: jobsInWeft
+  ...inWeft
 }
 
 const rowAndJobInPgBoss: Work = {
@@ -132,7 +151,7 @@ const rowAndJobInPgBoss: Work = {
         return true
       })
   },
-  stored: jobsInPgBoss
+  ...inPgBoss
 }
 
 const works = {
@@ -148,13 +167,14 @@ const works = {
 export interface Settings extends Address {
   readonly work: keyof typeof works
   readonly clients: number
+  readonly hasWorker: boolean
 }
 
 // The parent passes `Settings`.
 const settings = childSettings() as Settings
-const { open, stored } = works[settings.work]
+const { open, startWorker, stored } = works[settings.work]
 const requests: Array<() => Promise<unknown>> = []
-let acknowledged = 0
+let [acknowledged, handled] = [0, 0]
 
 const createTables = `create table visits (id int);
 create table accounts (id int primary key, n int);
@@ -165,9 +185,14 @@ serveApplication({
   load: async () => {
     if (settings.system === "Weft on PostgreSQL") await connect().pool.query(createTables)
     for (const client of range(settings.clients)) requests.push(await open(client))
+    if (settings.hasWorker) await startWorker!(() => void handled++)
   },
   once: (client) => requests[client]!().then(() => acknowledged++),
   acknowledged: () => acknowledged,
-  stored,
+  stored: async () => {
+    if (!settings.hasWorker) return stored()
+    await until("the end of all jobs", async () => (await stored()) === 0 || undefined)
+    return handled
+  },
   counts: () => ({})
 })

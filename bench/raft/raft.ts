@@ -1,6 +1,8 @@
 /**
- * Three processes that replicate a map by Raft over TCP on this machine. The client is in the process of the
- * leader, except in `raft-reads`. The peers are PySyncObj, whose client is in the process, too, and etcd with its npm client.
+ * Three processes that replicate a map by Raft over TCP on this machine.
+ *
+ * - Beside PySyncObj, both systems keep their logs in memory, and have their client in the process of the leader.
+ * - Beside etcd, both systems are three servers with their logs on the disk, and one process is the client of all three.
  */
 import { type ChildProcess, fork, spawn } from "node:child_process"
 import * as path from "node:path"
@@ -8,6 +10,7 @@ import { createInterface } from "node:readline"
 import * as Effect from "effect/Effect"
 import * as Schema from "effect/Schema"
 import type { Etcd3 } from "etcd3"
+import * as DMap from "@weft/domain/DMap"
 import * as DRef from "@weft/domain/DRef"
 import { Store } from "@weft/domain/Store"
 import * as RemoteStore from "@weft/server/RemoteStore"
@@ -15,6 +18,7 @@ import { freePort, Running, until } from "../../packages/backends/test/services/
 import { type Measure, type Subject, type Workload, warmUp } from "../lib.ts"
 import { fiberRate, inDirectory, promiseRate } from "../support/disk.ts"
 import { must } from "../support/peers.ts"
+import { accepts } from "../support/systems.ts"
 import type { Load, Loaded, NodeOptions } from "./raftChild.ts"
 
 const ids = ["a", "b", "c"]
@@ -75,26 +79,24 @@ const forked = <A>(program: string, options: { readonly id: string }): Member & 
 }
 
 interface ClusterOptions {
-  readonly onDisk?: boolean
   readonly secured?: boolean
 }
 
-const weft = async (load: Load, { onDisk = false, secured = false }: ClusterOptions = {}) =>
-  inDirectory(async (directory) => {
-    const members = ids.map((id) => {
-      const options: NodeOptions = { id, secured, log: onDisk ? path.join(directory, id) : undefined }
-      return forked<string>("raftChild.ts", options)
-    })
-    return during(members, async () => {
-      const addresses = await Promise.all(members.map(({ first }) => first))
-      const named = Object.fromEntries(ids.map((id, i) => [id, addresses[i]]))
-      const roles = await Promise.all(members.map((member) => member.ask<{ readonly isLeader: boolean }>(named)))
-      return measured(
-        members.map((member, i) => ({ ...member, isLeader: roles[i]!.isLeader })),
-        load
-      )
-    })
+const weft = (load: Load, { secured = false }: ClusterOptions = {}): Promise<Loaded> => {
+  const members = ids.map((id) => {
+    const options: NodeOptions = { id, secured }
+    return forked<string>("raftChild.ts", options)
   })
+  return during(members, async () => {
+    const addresses = await Promise.all(members.map(({ first }) => first))
+    const named = Object.fromEntries(ids.map((id, i) => [id, addresses[i]]))
+    const roles = await Promise.all(members.map((member) => member.ask<{ readonly isLeader: boolean }>(named)))
+    return measured(
+      members.map((member, i) => ({ ...member, isLeader: roles[i]!.isLeader })),
+      load
+    )
+  })
+}
 
 /** Debian's Python has the package, others that are first on the path do not. */
 const python = "/usr/bin/python3"
@@ -206,26 +208,6 @@ export const throughput: ReadonlyArray<Workload> = [
   besidePySyncObj("20,000 random bytes, 1,000 in flight", { outstanding: 1000, valueBytes: 20_000 }, 1)
 ]
 
-const durable = (outstanding: number, floor?: number): Workload => ({
-  name: `100 bytes, ${outstanding} in flight`,
-  unit: "perSecond",
-  ours: ours(`durable, ${outstanding} in flight`, { outstanding, valueBytes: 100 }, { onDisk: true }),
-  peer: {
-    name: "etcd: put",
-    run: (seconds) =>
-      onEtcd(async (client) => ({
-        value: await promiseRate(
-          (writer) => client.put(`k${writer}`).value("x".repeat(100)).exec(),
-          outstanding,
-          seconds
-        )
-      }))
-  },
-  floor
-})
-
-export const onDisk: ReadonlyArray<Workload> = [durable(1), durable(64, 10), durable(256, 20)]
-
 const cell = DRef.make("cell", { value: Schema.Int, initial: 0 })
 
 const command = path.join(import.meta.dirname, "../../packages/server/src/weft.ts")
@@ -236,23 +218,42 @@ const onServers = <A>(program: Effect.Effect<A, unknown, Store>): Promise<A> =>
     const ports = await Promise.all(ids.map(async () => ({ client: await freePort(), peer: await freePort() })))
     const members = ids.map((id, i) => `${id}=127.0.0.1:${ports[i]!.peer}`).join(",")
     const servers = ids.map((id, i) => {
-      const args = [
-        "--no-warnings",
-        command,
-        "serve",
-        `raft://${members}?id=${id}&durability=memory`,
-        "--port",
-        `${ports[i]!.client}`
-      ]
+      const url = `raft://${members}?id=${id}&path=${id}.raft`
+      const args = ["--no-warnings", command, "serve", url, "--port", `${ports[i]!.client}`]
       return new Running(process.execPath, args, directory)
     })
     const store = RemoteStore.layer({ url: `weft://${ports.map(({ client }) => `127.0.0.1:${client}`).join(",")}` })
     try {
+      for (const { client } of ports) await until("weft serve", () => accepts(client), 60, ...servers)
       return await Effect.runPromise(Effect.provide(program, Store.layer(store)))
     } finally {
       await Promise.all(servers.map((server) => server.end("SIGKILL")))
     }
   })
+
+const values = DMap.make("values", { key: Schema.String, value: Schema.String })
+const value = "x".repeat(100)
+
+const durable = (outstanding: number): Workload => ({
+  name: `${value.length} bytes, ${outstanding} in flight`,
+  unit: "perSecond",
+  ours: {
+    name: "DMap.set on a served Raft cluster",
+    run: async (seconds) => {
+      const writes = fiberRate((writer) => () => values.set(`k${writer}`, value), outstanding, seconds)
+      return { value: await onServers(writes) }
+    }
+  },
+  peer: {
+    name: "etcd: put",
+    run: (seconds) =>
+      onEtcd(async (client) => ({
+        value: await promiseRate((writer) => client.put(`k${writer}`).value(value).exec(), outstanding, seconds)
+      }))
+  }
+})
+
+export const onDisk: ReadonlyArray<Workload> = [1, 64, 256].map(durable)
 
 const CLIENTS = 64
 

@@ -1,5 +1,5 @@
 /**
- * A node of the Raft benchmarks: `raftChild.ts {id, log, secured}`, three processes that replicate a map over TCP. Sends its
+ * A node of the Raft benchmarks: `raftChild.ts {id, secured}`, three processes that replicate a map over TCP. Sends its
  * address, waits for the members, and then runs the loads that the parent asks for.
  */
 import { randomFillSync } from "node:crypto"
@@ -8,14 +8,11 @@ import * as Redacted from "effect/Redacted"
 import type { StateMachine } from "@weft/raft"
 import * as MemoryLogStorage from "@weft/raft/MemoryLogStorage"
 import * as RaftNode from "@weft/raft/RaftNode"
-import * as SqliteLogStorage from "@weft/raft/SqliteLogStorage"
 import * as TcpTransport from "@weft/raft/TcpTransport"
 import { percentile } from "../lib.ts"
 
 export interface NodeOptions {
   readonly id: string
-  /** File of the log. Without it, the log is in memory. */
-  readonly log?: string | undefined
   /** Whether the nodes have a password, which encrypts their messages. */
   readonly secured: boolean
 }
@@ -101,7 +98,7 @@ const received = <A>(): Promise<A> => new Promise((go) => process.once("message"
 // The parent was stopped before it could end this process.
 process.once("disconnect", () => process.exit(1))
 
-const main = async ({ id, log, secured }: NodeOptions): Promise<void> => {
+const main = async ({ id, secured }: NodeOptions): Promise<void> => {
   const program = Effect.gen(function* () {
     const transport = yield* TcpTransport.make({
       listen: "127.0.0.1:0",
@@ -109,10 +106,7 @@ const main = async ({ id, log, secured }: NodeOptions): Promise<void> => {
     })
     process.send!(transport.address)
     const members = yield* Effect.promise(() => received<Record<string, string>>())
-    const storage =
-      log === undefined
-        ? MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk(id))
-        : SqliteLogStorage.layer({ path: log })
+    const storage = MemoryLogStorage.layer(new MemoryLogStorage.MemoryDisk(id))
     const node = yield* RaftNode.make({ id, machine: new Values(), storage, transport, members })
     yield* node.read()
     process.send!({ isLeader: node.driver.raft.role === "leader" })

@@ -81,7 +81,7 @@ const redis = <A>(appendfsync: string, use: Use<A>): Promise<A> =>
     })
   })
 
-const accepts = async (port: number): Promise<true> => {
+export const accepts = async (port: number): Promise<true> => {
   const socket = connect(port, "127.0.0.1")
   await once(socket, "connect")
   socket.destroy()

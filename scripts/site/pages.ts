@@ -15,7 +15,7 @@ const listings = ["apps/billing/{src,test,web}/*", "deploy/*"]
 
 /** Returns the path of a file's page. A name such as `main.ts.html` would be taken for a download. */
 const targetOf = (path: string): string =>
-  /\.(md|png|jpg)$/.test(path)
+  /\.(md|png|jpg|svg)$/.test(path)
     ? path.replace(/^docs\//, "").replace(/README\.md$/, "index.md")
     : `${path.replaceAll(".", "-")}.md`
 

@@ -8,8 +8,9 @@ import { latencies, median, percentile, type Subject, type Workload } from "../.
 import { changeLine, collect, passes, table, type Repetition } from "../../bench/report.ts"
 import { checkConsistency } from "../../bench/applications/ordersModel.ts"
 import { benchmarks } from "../../bench/benchmarks.ts"
-import { readLines, withSummary } from "../../bench/latest.ts"
-import { readmeRows } from "../../bench/summary.ts"
+import { chartOf } from "../../bench/chart.ts"
+import { documentsOf, merge, readLines, withSummary } from "../../bench/latest.ts"
+import { type Published, published, readmeRows } from "../../bench/published.ts"
 
 const subject: Subject = { name: "s", run: () => Promise.resolve({ value: 0 }) }
 const run = { seconds: 1, load: 0, cores: 2 }
@@ -68,29 +69,58 @@ describe("bench", () => {
     assert.strictEqual(changeLine(result(15), undefined), "")
   })
 
-  it("withSummary writes faster or slower into a document, as a range if runs differ much", () => {
-    const rows = [{ text: ["work", "store", "peer"], benchmark: "r", workloads: [workload({}).name] }] as const
-    const shown = (...ours: Array<number>) => {
-      const reps = ours.map((each) => rep(each, 10))
-      const line = { ...collect("r", workload({ peer: subject }), reps, run), measured: "2026-12-24" }
-      return withSummary("<!-- speed -->\n\n\n\n<!-- speed -->", rows, [line])
-    }
-    assert.include(shown(14, 15, 16), "| peer | 1.5x faster |")
-    assert.include(shown(10, 15, 17), "| peer | 1.0x to 1.7x faster |")
-    assert.include(shown(2, 4, 5), "| peer | 2.0x to 5.0x slower |")
-    assert.include(shown(5, 10, 15), "| peer | 2.0x slower to 1.5x faster |")
-    assert.include(shown(9.7, 9.8, 9.9), "| peer | on par |")
+  const lineOf = ({ benchmark, workload: name }: Published, ...ours: Array<number>) => {
+    const reps = ours.map((each) => rep(each, 10))
+    return { ...collect(benchmark, workload({ name, peer: subject }), reps, run), measured: "2026-12-24" }
+  }
+
+  it("withSummary gives each row one figure, the median rate over the peer's, and omits a row without a result", () => {
+    const row = { work: "work", store: "store", peer: "peer", benchmark: "r", workload: "w" }
+    const rows = [row, { ...row, work: "unmeasured", workload: "other" }]
+    const shown = (...ours: Array<number>) =>
+      withSummary("<!-- speed -->\n\n\n\n<!-- speed -->", rows, [lineOf(row, ...ours)])
+    assert.include(shown(10, 15, 17), "| work | store | peer | 1.5x |\n\nMeasured on 2026-12-24")
+    assert.include(shown(2, 5, 6), "| peer | 0.50x |")
+    assert.include(shown(1234), "| peer | 120x |")
   })
 
-  it("the README shows the latest results, of workloads that have a peer", async () => {
-    const text = readFileSync(new URL("../../README.md", import.meta.url), "utf8")
-    assert.strictEqual(withSummary(text.replace("| Weft is |", "| changed |"), readmeRows, readLines()), text)
-    for (const { benchmark, workloads } of readmeRows) {
-      const compared = (await benchmarks[benchmark]!.load()).filter(({ peer }) => peer !== undefined)
-      assert.includeMembers(
-        compared.map(({ name }) => name),
-        [...workloads]
+  it("only the newest results of published workloads are kept", () => {
+    const [first, second] = [published[0]!, published[1]!]
+    const [stale, kept, fresh] = [lineOf(first, 1), lineOf(second, 2), lineOf(first, 3)]
+    const other = lineOf({ ...first, workload: "unpublished" }, 4)
+    assert.sameMembers([...merge([stale, kept, other], [fresh, other])], [fresh, kept])
+  })
+
+  it("the chart draws half the rate as far to the left as twice the rate to the right, the best first", () => {
+    const bar = (label: string, median: number) => ({ label, peer: "p", ratio: { median, min: median, max: median } })
+    const svg = chartOf([bar("a < b & c", 0.5), bar("best", 4), bar("twice", 2)])
+    const bars = svg.matchAll(/M(\d+),\d+ (\d+),\d+" stroke="[^"]+" stroke-width="14"/g)
+    const [best, twice, half] = Array.from(bars, ([, from, to]) => Number(to) - Number(from))
+    assert.isAbove(twice!, 0)
+    assert.closeTo(best!, 2 * twice!, 1)
+    assert.closeTo(half!, -twice!, 1)
+    assert.include(svg, ">a &lt; b &amp; c<")
+  })
+
+  it("the README, its chart and the page of results show the kept results, which are all the published ones", () => {
+    assert.lengthOf(merge(readLines(), []), published.length)
+    for (const [path, text] of documentsOf(merge(readLines(), []))) assert.strictEqual(readFileSync(path, "utf8"), text)
+  })
+
+  it("the README has the best and the worst of the published results", () => {
+    const sorted = readLines().toSorted((a, b) => a.ratioPeer!.median - b.ratioPeer!.median)
+    for (const { benchmark, workload } of [sorted[0]!, sorted.at(-1)!])
+      assert.isTrue(
+        readmeRows.some((row) => row.benchmark === benchmark && row.workload === workload),
+        workload
       )
+  })
+
+  it("each published workload exists, and is a rate beside a peer", async () => {
+    for (const { benchmark, workload } of published) {
+      const found = (await benchmarks[benchmark]!.load()).find(({ name }) => name === workload)
+      assert.isDefined(found?.peer, workload)
+      assert.strictEqual(found?.unit, "perSecond", workload)
     }
   })
 
