@@ -9,7 +9,7 @@ name: weft
 
 services:
   a:
-    image: weft:0.2.0-dev
+    image: weft:0.2.0
     restart: unless-stopped
     environment:
       WEFT_TOKEN: ${WEFT_TOKEN:?}
@@ -17,7 +17,7 @@ services:
     ports: ["127.0.0.1:7411:7411", "127.0.0.1:7412:7412"]
     volumes: ["a:/var/lib/weft"]
   b:
-    image: weft:0.2.0-dev
+    image: weft:0.2.0
     restart: unless-stopped
     environment:
       WEFT_TOKEN: ${WEFT_TOKEN:?}
@@ -25,7 +25,7 @@ services:
     ports: ["127.0.0.1:7421:7411", "127.0.0.1:7422:7412"]
     volumes: ["b:/var/lib/weft"]
   c:
-    image: weft:0.2.0-dev
+    image: weft:0.2.0
     restart: unless-stopped
     environment:
       WEFT_TOKEN: ${WEFT_TOKEN:?}

@@ -71,7 +71,7 @@ spec:
                   app.kubernetes.io/name: weft
       containers:
         - name: weft
-          image: weft:0.2.0-dev
+          image: weft:0.2.0
           env:
             - name: POD
               valueFrom:

@@ -10,7 +10,7 @@ import { invalidInput } from "./errors.ts"
 import type { StoreError } from "./StoreError.ts"
 
 /** The version of Weft's packages. A test compares it with each `package.json`. The build appends the commit. */
-export const weftVersion: string = "0.2.0-dev"
+export const weftVersion: string = "0.2.0"
 
 /**
  * Returns the one value that all copies of this version have under `name`. The first copy makes it. Use it for state of
