@@ -273,10 +273,17 @@ const handle = (defaults: Defaults, environment: Environment) =>
     yield* withMessages(store, Effect.provideService(whole, Sessions.Lease, LEASE))
   }, Effect.scoped)
 
+/** The tour and the scenarios make a new store for each run, and two stores end with their process. */
+const canContinue = ({ directory, full, kill, rename, store }: Flags): boolean =>
+  store === "" ? (Option.isSome(directory) || full) && !kill && !rename : store !== "raft" && store !== "inproc"
+
+const afterInterruption = (given: Flags): string =>
+  canContinue(given) ? "interrupted: indexed files are kept; run the same command again to continue" : "interrupted"
+
 /** The command. Needs the services of the platform. */
 export const command = (defaults: Defaults, environment: Environment) =>
   Command.make("concordance", flags(Config.String("WEFT_STORE").pipe(Config.withDefault(""))), (asked) =>
-    handle(defaults, environment)(asked)
+    Effect.onInterrupt(handle(defaults, environment)(asked), () => Console.error(afterInterruption(asked)))
   ).pipe(
     Command.withDescription(
       "Builds a concordance of text on a Weft store and looks up words in it. Without options, it runs a short tour."

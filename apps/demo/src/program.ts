@@ -6,7 +6,6 @@ import { homedir } from "node:os"
 import { fileURLToPath } from "node:url"
 import * as NodeRuntime from "@effect/platform-node/NodeRuntime"
 import * as NodeServices from "@effect/platform-node/NodeServices"
-import * as Console from "effect/Console"
 import * as Effect from "effect/Effect"
 import * as Logger from "effect/Logger"
 import * as Command from "effect/cli/Command"
@@ -32,8 +31,7 @@ const environment: Environment = {
 const main = Command.run(command(effectTexts, environment), { version: manifest.version }).pipe(
   Effect.provide(NodeServices.layer),
   // Only results go to stdout.
-  Effect.provideService(Logger.LogToStderr, true),
-  Effect.onInterrupt(() => Console.error("interrupted: indexed files are kept; run the same command again to continue"))
+  Effect.provideService(Logger.LogToStderr, true)
 )
 
 export const start = () => NodeRuntime.runMain(main)
