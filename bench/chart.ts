@@ -8,7 +8,7 @@ export interface Bar {
 }
 
 /** In pixels. The plot lies between the labels and the names of the peers. */
-const layout = { width: 840, left: 330, right: 740, top: 48, row: 26, bar: 14, bottom: 32 }
+const layout = { width: 900, left: 300, right: 710, top: 48, row: 26, bar: 14, bottom: 32 }
 
 const colors = { faster: "#0072b2", slower: "#d55e00", text: "#1f2328", line: "#59636e", grid: "#d1d9e0" }
 

@@ -30,14 +30,14 @@ export const readmeRows: ReadonlyArray<Row> = [
   ...on("memory", ["transfers", "Effect.tx", "embedded", "memory, transfer"]),
   ...on(
     "file",
-    ["transfers, 1 caller", "SQLite", "embedded", `a file, transfer, ${eachCall}`],
-    ["transfers, 64 callers", "SQLite", "embedded", `a file, transfer, 64 callers, ${eachCall}`],
+    ["transfers, 64 callers", "SQLite, a commit for each", "embedded", `a file, transfer, 64 callers, ${eachCall}`],
+    ["transfers, 64 callers", "SQLite, shared commits", "embedded", "a file, transfer, 64 callers"],
     ["typed calls that write", "effect/rpc", "embedded", "typed calls, set, 64 callers"]
   ),
   ...on(
     "PostgreSQL",
-    ["transfers, 100,000 accounts", "SQL", "transfers", `${distant}, many accounts`],
-    ["transfers, 10 accounts", "SQL", "transfers", `${distant}, transactions`],
+    ["transfers, 100,000 accounts", "one SQL statement", "transfers", `${distant}, many accounts`],
+    ["transfers, 10 accounts", "one SQL statement", "transfers", `${distant}, transactions`],
     ["running jobs", "pg-boss", "postgres", backlog],
     [
       "a row and a job, by add_job",
@@ -64,7 +64,7 @@ const of = (benchmark: string, ...workloads: ReadonlyArray<string>): ReadonlyArr
 /** These are only on the page of results. */
 const further: ReadonlyArray<Published> = [
   ...of("jobs", "Redis, 16 callers add jobs", "Redis, a backlog, 1 remote worker with 64 handlers"),
-  ...of("embedded", "a file, transfer, 64 callers", "a file, get"),
+  ...of("embedded", `a file, transfer, ${eachCall}`, "a file, get"),
   ...of("embedded", "typed calls, get, 64 callers", "typed calls, queue, 64 callers"),
   ...of("quiet-clients", "a row and a job by add_job, 16 clients")
 ]

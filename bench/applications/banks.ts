@@ -34,22 +34,26 @@ const weft = async (address: Address, style: Style, count: number): Promise<Bank
   return { ...data, counts: () => ({}), transfer: (given) => runPromise(remote.transfer(given)) }
 }
 
+/**
+ * A transfer checks nothing, so one statement is enough, and takes one round trip. All callers lock the accounts in the
+ * same order, which avoids deadlocks.
+ */
+const move = {
+  name: "move",
+  text: `update accounts set balance = balance + case accounts.id when $1 then -$3::int else $3 end
+    from (select id from accounts where id in ($1, $2) order by id for update) locked where accounts.id = locked.id`
+}
+
 const byHand = async ({ port }: Address, count: number): Promise<Bank> => {
-  const { counts, pool, transact } = (await import("../support/pg.ts")).sqlPool(port, CALLERS, "READ COMMITTED")
+  const { pool } = (await import("../support/pg.ts")).sqlPool(port, CALLERS, "READ COMMITTED")
   return {
-    counts,
+    counts: () => ({}),
     load: () =>
       pool.query(`create table accounts (id int primary key, balance int);
-        insert into accounts select generate_series(0, ${count - 1}), 0`),
+        insert into accounts select generate_series(0, ${count - 1}), 0;
+        analyze accounts`),
     stored: async () => (await pool.query("select balance from accounts order by id")).rows.map((row) => row.balance),
-    transfer: ({ cents, from, to }) =>
-      transact(async (sql) => {
-        // All callers lock the accounts in the same order, which avoids deadlocks.
-        await sql("select balance from accounts where id in ($1, $2) order by id for update", from, to)
-        const move = "update accounts set balance = balance + case id when $1 then -$3::int else $3 end"
-        await sql(`${move} where id in ($1, $2)`, from, to, cents)
-        return true
-      })
+    transfer: ({ cents, from, to }) => pool.query(move, [from, to, cents])
   }
 }
 

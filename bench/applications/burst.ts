@@ -58,7 +58,7 @@ export const workloads: ReadonlyArray<Workload> = [
     name: `${BURST} at once, ${PROCESSES} processes`,
     unit: "micros",
     ours: { name: "Weft", run: measuring("Weft on PostgreSQL", "transactions") },
-    peer: { name: "READ COMMITTED with FOR UPDATE", run: measuring("PostgreSQL", "SQL") },
+    peer: { name: "one SQL statement", run: measuring("PostgreSQL", "SQL") },
     goal: 2
   }
 ]

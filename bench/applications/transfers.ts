@@ -39,7 +39,7 @@ const measuring = (system: System, style: Style, accounts: number) =>
   )
 
 const byHand = (accounts: number) => ({
-  name: "READ COMMITTED with FOR UPDATE",
+  name: "one SQL statement",
   run: measuring("PostgreSQL", "SQL", accounts)
 })
 
