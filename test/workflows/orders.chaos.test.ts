@@ -171,7 +171,7 @@ const scenario = (address: string, outage: Effect.Effect<unknown>) =>
   )
 
 const title = `${orders} orders survive ${kills} kills, ${pauses} pauses and ${outages} outages (WEFT_SEED=${seed})`
-const timeout = isFullScale ? 1_200_000 : 300_000
+const timeout = isFullScale ? 1_200_000 : 2 * hangMillis
 
 /** Ends a server as a power cut would, and starts it again when all leases have ended. */
 const outageOf = (stop: () => Promise<unknown>, start: () => Promise<unknown>) =>
