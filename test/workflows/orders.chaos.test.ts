@@ -1,6 +1,6 @@
 /**
  * Workflows survive kills, pauses beyond the lease and an outage of the store. Each transactional step and each SQL row
- * counts once, each order ends, and the expiry leaves nothing behind. The short form runs 20 orders on a file with a kill
+ * counts once, each order ends, and the expiry removes each execution. The short form runs 20 orders on a file with a kill
  * and a pause, `WEFT_SCALE=full` 1,000 orders on each store with 30 kills, 5 pauses and an outage.
  */
 import { type ChildProcess, fork } from "node:child_process"
@@ -134,10 +134,15 @@ const takeoverMillis = Effect.fnUntraced(function* (running: Workers) {
   return Math.round(performance.now() - killed)
 })
 
-/** All keys of the store, without the reports, whose number depends on the time. */
+/**
+ * All keys of the store, with two exceptions. The number of reports depends on the time. And a deleted execution leaves
+ * a record of its payload for three days (`lastPayload.ts`), which has two keys.
+ */
 const allKeys = Effect.flatMap(Store, ({ engine }) =>
-  Effect.map(engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff", limit: 1_000 }] }), ({ ranges }) =>
-    ranges[0]!.map(({ key }) => key.replaceAll(/[^ -~]+/g, " ")).filter((key) => !/^ +report /.test(key))
+  Effect.map(
+    engine.backend.read({ keys: [], ranges: [{ start: "", end: "\xff", limit: 1_000 + 2 * orders }] }),
+    ({ ranges }) =>
+      ranges[0]!.map(({ key }) => key.replaceAll(/[^ -~]+/g, " ")).filter((key) => !/^ +report |\/deleted /.test(key))
   )
 )
 
