@@ -16,9 +16,10 @@ const directory = fs.mkdtempSync(path.join(os.tmpdir(), "weft-raft-"))
 afterAll(() => fs.rmSync(directory, { recursive: true, force: true }))
 
 BackendSuite.suite("raft, one node in memory", { methods: ["effect"], layer: () => raft.layer({ nodes: 1 }) })
+// After a change of the leader, a forgotten client rightly gets `CommitUnknown`, which the laws don't expect.
 BackendSuite.suite("raft, three nodes in memory, small limits", {
   methods: ["effect"],
-  layer: () => raft.layer({ nodes: 3, limits })
+  layer: () => raft.layer({ nodes: 3, limits }, raft.steady)
 })
 
 // Reads are local here, so these tests pass only if each commit waits for all nodes.

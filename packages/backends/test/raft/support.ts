@@ -29,10 +29,13 @@ const start = ({ consistency, directory, limits, nodes }: StoreLocation, options
   }))
 
 /** A store whose calls go to all nodes, round-robin. The laws of a store hold across nodes, too. */
-export const layer = (location: StoreLocation) =>
+export const layer = (
+  location: StoreLocation,
+  cluster: (location: StoreLocation) => ReturnType<typeof start> = start
+) =>
   Layer.effect(
     Backend,
-    Effect.map(start(location), (nodes) => spread(nodes.map((node) => Context.get(node, Backend))))
+    Effect.map(cluster(location), (nodes) => spread(nodes.map((node) => Context.get(node, Backend))))
   )
 
 /** The same in a new epoch. */
